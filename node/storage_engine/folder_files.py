@@ -17,7 +17,7 @@ import msgspec
 
 from node.base.config.drive_reserve import KEPT_FROM_MOVES, DriveReserve
 from node.base.config.file_modes import make_private
-from node.base.config.minio_names import TAKEOVER_NAME
+from node.base.config.minio_names import BESIDE_MINIO, TAKEOVER_NAME
 from node.base.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -232,6 +232,8 @@ def read_format(path: str) -> bytes:
             with open(os.path.join(path, FORMAT_NAME), "rb") as file:
                 data = file.read()
         except FileNotFoundError:
+            if _lacks_hidden_folder(path) and not find_foreign_entry(os.path.dirname(path)):
+                return b""
             if name := find_foreign_entry(path):
                 raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
@@ -240,6 +242,18 @@ def read_format(path: str) -> bytes:
         return data
     except OSError as error:
         raise from_os_error(error, "reading the directory", writing=False) from error
+
+
+def _lacks_hidden_folder(path: str) -> bool:
+    """A takeover puts the drive into a hidden folder, which a new disk at that place does not have."""
+    return os.path.basename(path) == BESIDE_MINIO and not os.path.lexists(path)
+
+
+def create_hidden_folder(path: str) -> None:
+    """Creates the folder of a drive from a takeover, if its disk lacks it. Raises OSError."""
+    if _lacks_hidden_folder(path):
+        os.mkdir(path, 0o700)
+        sync_directory(os.path.dirname(path))
 
 
 def find_foreign_entry(path: str) -> str | None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 
 from node.app.core import ProcessCore
 from node.app.launch.folders import inspect_folders, read_drive_format
 from node.app.launch.mount_checks import remember_added_drives, remember_mounts
 from node.app.launch.prepare import Launch
+from node.base.config.minio_names import BESIDE_MINIO
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.cluster.state.bootstrap import ClusterBootstrap
+from node.storage_engine.folder_files import create_hidden_folder
 
 CHECK_INTERVAL_S = 15.0
 _MOUNT_POLL_S = 1.0
@@ -45,6 +48,12 @@ class DriveKeeper:
 
     async def prepare_empty_drive(self, path: str) -> str:
         """Gives a new drive its files before it joins. Returns the error, or ""."""
+        if os.path.basename(path) == BESIDE_MINIO:
+            try:
+                async with asyncio.timeout(BOOTSTRAP_TIMEOUT_S):
+                    await self._core.machine.files.run(create_hidden_folder, path)
+            except OSError as error:
+                return f"{path} cannot be created: {error.strerror or 'the drive does not respond'}"
         if self._launch.remembers_drives:
             await self._core.machine.files.run(self._remember_drive, path)
         if not (self._files.secrets or self._files.record):

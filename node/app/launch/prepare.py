@@ -84,7 +84,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     Only drives that are named on the command line or the MinIO way are created. A missing folder of
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
-    resolved = place_drives_beside_minio(resolved)
+    named, resolved = resolved, place_drives_beside_minio(resolved)
     start = _inspect_start(resolved)
     kind, folders = start.kind, start.folders
     if kind is StartKind.WAITING:
@@ -93,7 +93,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
             awaited_drives=start.awaited_drives,
             recheck_drives=_list_open_choices
             if start.selection.question
-            else partial(list_awaited_drives, resolved),
+            else partial(_recheck_awaited_drives, named, resolved),
         )
     seed = require_seed_format(folders) if kind is StartKind.JOINING else None
     stored = _load_or_generate_secrets(resolved, start)
@@ -183,6 +183,15 @@ def _inspect_start(resolved: ResolvedSettings) -> _Start:
         minio_folders=minio,
         awaited_drives=awaited,
     )
+
+
+def _recheck_awaited_drives(
+    named: ResolvedSettings, placed: ResolvedSettings, folders: Sequence[Folder]
+) -> tuple[str, ...]:
+    """Only a mounted disk shows that the drives are in hidden folders. The node then restarts to use those."""
+    if place_drives_beside_minio(named).values["volumes"] != placed.values["volumes"]:
+        return ()
+    return list_awaited_drives(placed, folders)
 
 
 def _list_open_choices(listed: Sequence[Folder]) -> tuple[str, ...]:

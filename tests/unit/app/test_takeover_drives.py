@@ -1,13 +1,17 @@
 """When a takeover stops needing MinIO's disks."""
 
 import asyncio
+import os
 from types import SimpleNamespace
 
 import pytest
 
 from node.app.takeover_drives import explain_held_drives, has_takeover_ended, is_takeover_running
+from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import LayoutDrive
 from node.migration.minio_drives.state import TakeoverState, write_state
+from node.storage_engine import folder_files
+from node.storage_engine.errors import DriveError
 
 IMPORTED = {"needs_import": False}
 
@@ -44,3 +48,15 @@ def test_an_unmounted_disk_is_held_but_keeps_no_node_from_joining(tmp_path):
     layout = SimpleNamespace(drives=[drive])
     assert list(asyncio.run(explain_held_drives(core, layout))) == ["d"]
     assert not asyncio.run(is_takeover_running(core, layout))
+
+
+def test_only_an_empty_disk_without_the_hidden_folder_is_an_empty_drive(tmp_path):
+    drive = str(tmp_path / ".holdfast")
+    (tmp_path / "lost+found").mkdir()
+    assert folder_files.read_format(drive) == b""
+    assert not os.path.exists(drive)
+    (tmp_path / "letter.txt").touch()
+    for path in (drive, f"{tmp_path}/unmounted/.holdfast"):
+        with pytest.raises(DriveError) as raised:
+            folder_files.read_format(path)
+        assert raised.value.fault is DriveFault.NOT_FOUND
