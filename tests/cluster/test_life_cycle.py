@@ -11,6 +11,7 @@ from tests.mistakes.owner import CarelessOwner
 
 from .life_cycle.installation import Layout
 from .life_cycle.owner import Owner
+from .life_cycle.takeover import FormerMinioOwner
 from .life_cycle.workshop import RealWorkshop
 
 LAYOUTS = {
@@ -25,6 +26,13 @@ EVENTS = ["restart", "cut_power", "change_password", "boot_before_the_mounts"]
 EVENTS_WITH_PARITY = ["fail_drive", "fail_drive", "boot_without_a_mount"]
 LONG_EVENTS = ["fill_up", "restore_on_new_machines", "outgrow_the_drives", "change_addresses"]
 LAYOUT_EVENTS = ["exchange_a_drive", "change_the_code", "cancel_a_change"]
+RETIRING_EVENTS = {
+    "exchange_a_drive": 1,
+    "change_the_code": 1,
+    "recover_onto_free_space": 1,
+    "outgrow_the_drives": 2,
+    "restore_on_new_machines": 3,
+}
 # The short lives divide the long events among the layouts.
 LONG_EVENTS_BY_LAYOUT = {
     "1+0": ["restore_on_new_machines", "cancel_a_change"],
@@ -35,10 +43,10 @@ LONG_EVENTS_BY_LAYOUT = {
 }
 
 
-def live_through(layout, seed, events):
+def live_through(layout, seed, events, owner_type=Owner):
     if reason := find_missing_requirement():
         pytest.skip(reason)
-    with Owner() as owner:
+    with owner_type() as owner:
         owner.install(layout, seed)
         try:
             owner.live_through(events)
@@ -63,11 +71,7 @@ def test_short_life(name):
     live_through(layout, 0, events)
 
 
-@pytest.mark.full
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("seed", [1, 2, 3])
-@pytest.mark.parametrize("name", LAYOUTS)
-def test_long_life(name, seed):
+def draw_long_life(name, seed):
     layout, events = LAYOUTS[name], 2 * EVENTS + LONG_EVENTS + LAYOUT_EVENTS
     if layout.m:
         events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive", "recover_onto_free_space"]
@@ -76,7 +80,33 @@ def test_long_life(name, seed):
     if layout.drives > 1:
         events.append("swap_mount_points")
     random.Random(f"{name} {seed}").shuffle(events)
-    live_through(layout, seed, events)
+    return events
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_long_life(name, seed):
+    live_through(LAYOUTS[name], seed, draw_long_life(name, seed))
+
+
+@pytest.mark.full
+@pytest.mark.timeout(600)
+def test_short_life_after_a_takeover():
+    events = ["boot_before_the_mounts_of_which_one_fails", "fail_drive", "replace_every_drive"]
+    live_through(LAYOUTS["1+1"], 0, events, FormerMinioOwner)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("name", "seed"), [("1+0", 1), ("1+1", 2), ("2+1", 1), ("2+2", 3)])
+def test_long_life_after_a_takeover(name, seed):
+    events = draw_long_life(name, seed)
+    events.insert(random.Random(seed).randrange(len(events)), "delete_minios_remains")
+    # These events give up MinIO's disks, so the others come first.
+    events.sort(key=lambda event: RETIRING_EVENTS.get(event, 0))
+    live_through(LAYOUTS[name], seed, events, FormerMinioOwner)
 
 
 def make_mistakes(name, seed, events):

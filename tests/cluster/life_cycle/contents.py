@@ -57,10 +57,9 @@ class Contents:
         self.site, self.rng = site, rng
         self.objects = defaultdict(lambda: {None})
         self.versions, self.key_works, self.users = {}, {}, {}
+        self._create_unencrypted_buckets()
         s3 = site.client()
-        for bucket in BUCKETS:
-            s3.create_bucket(Bucket=bucket)
-        s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
+        s3.create_bucket(Bucket="encrypted")
         site.command("encryption", "create", MASTER_KEY)
         default = {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": MASTER_KEY}
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": default}]}
@@ -70,6 +69,12 @@ class Contents:
                 self.put(bucket, f"key{number}", rng.randbytes(size))
         self.add_user("first")
         self.add_user("second")
+
+    def _create_unencrypted_buckets(self):
+        s3 = self.site.client()
+        for bucket in ("plain", "versioned"):
+            s3.create_bucket(Bucket=bucket)
+        s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
 
     @contextlib.contextmanager
     def _change(self, states, name, state):

@@ -13,9 +13,14 @@ class Disk:
     def __init__(self, path: Path, mib: int):
         self.path, self.mib = path, mib
         self.image = path.with_suffix(".img")
-        self.mounted = self.failed = False
+        self.mounted = self.failed = self.was_minios = False
         path.mkdir(parents=True)
         self.replace()
+
+    @property
+    def drive(self):
+        """The path by which commands and the layout know the disk."""
+        return self.path / ".holdfast" if self.was_minios else self.path
 
     @property
     def works(self):
@@ -30,8 +35,7 @@ class Disk:
         self.mount()
 
     def mount(self):
-        # A takeover creates this folder at each start, but leaves it empty without a disk.
-        written = set(self.path.rglob("*")) - {self.path / ".holdfast"}
+        written = set(self.path.rglob("*"))
         assert not written, f"the node wrote to the system disk: {written}"
         run_command("mount", "-o", "loop,noatime", str(self.image), str(self.path))
         self.mounted = True
@@ -64,5 +68,5 @@ class Disk:
     def shard_files(self):
         return {
             file.name
-            for file in (*self.path.glob("shards/*/*"), *self.path.glob("slots/*/shards/*/*"))
+            for file in (*self.drive.glob("shards/*/*"), *self.drive.glob("slots/*/shards/*/*"))
         }

@@ -22,6 +22,10 @@ class Layout(NamedTuple):
 
 class Installation(Servers):
     def set_up(self, layout: Layout, rng, **settings):
+        self.build(layout, rng, **settings)
+        self.start_nodes(self.nodes, "ready/write")
+
+    def build(self, layout: Layout, rng, **settings):
         self.layout, self.settings = layout, settings
         self.password = f"password-{rng.getrandbits(64)}"
         self.secret = f"{rng.getrandbits(256):064x}"
@@ -31,7 +35,6 @@ class Installation(Servers):
         places = itertools.product(self.nodes, range(layout.drives))
         self.disks = [self.mount_new_disk(node, rng.randint(80, 120)) for node, _ in places]
         self.added = []  # disks that no command line or volume list names
-        self.start_nodes(self.nodes, "ready/write")
 
     def mount_new_disk(self, node, mib):
         disk = Disk(self.dir / f"node{node}/disk{next(self._bays)}", mib)
@@ -42,7 +45,7 @@ class Installation(Servers):
         return int(disk.path.parent.name.removeprefix("node"))
 
     def name_of(self, disk):
-        return f"{self._peer(self.node_of(disk))}{disk.path}" if self.nodes[1:] else disk.path
+        return f"{self._peer(self.node_of(disk))}{disk.path}" if self.nodes[1:] else disk.drive
 
     def url(self, node):
         return f"http://127.0.0.1:{self.ports[node]}"

@@ -151,8 +151,8 @@ class Owner(contextlib.ExitStack):
         disk.unmount()
         self.site.start_nodes(nodes)
 
-    def boot_before_the_mounts(self):
-        node = self.rng.choice(self.site.nodes)
+    def boot_before_the_mounts(self, absent=None):
+        node = self.site.node_of(absent) if absent else self.rng.choice(self.site.nodes)
         disks = [disk for disk in self.working if self.site.node_of(disk) == node]
         self.site.stop_nodes([node])
         for disk in disks:
@@ -163,8 +163,12 @@ class Owner(contextlib.ExitStack):
             name, process = f"node{node}", self.site.processes[node]
             self.site.wait(name, process, lambda: "mount" in self.site.log(name)[known:])
         for disk in disks:
-            disk.mount()
+            if disk is not absent:
+                disk.mount()
         self.site.wait_for("ready")
+
+    def boot_before_the_mounts_of_which_one_fails(self):
+        self.boot_before_the_mounts(self._choose_dispensable_disk())
 
     def repair(self):
         for disk in self.missing:
@@ -178,7 +182,7 @@ class Owner(contextlib.ExitStack):
         self.repair()
         for disk in self.site.disks:
             disk.replace()
-            until("the drive to be formatted", (disk.path / "format.json").exists, 60)
+            until("the drive to be formatted", (disk.drive / "format.json").exists, 60)
             self._wait_until_healthy()
 
     def swap_mount_points(self):
@@ -254,7 +258,7 @@ class Owner(contextlib.ExitStack):
     def recover_onto_free_space(self):
         old, new = self._add_one_drive()
         self.site.command("layout", "--wait")
-        assert str(old.path) in self._list_used_paths()
+        assert str(old.drive) in self._list_used_paths()
         self._fail(old)
         eventually(self._check_claims_of_one_failure)
         self._remove(old, new, "--lost")
