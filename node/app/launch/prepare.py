@@ -33,7 +33,7 @@ from node.base.errors import ConfigError
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.state.copy_check import Origin
 from node.cluster.state.node_identity import assume_identity, identify_node
-from node.migration.minio_drives.state import has_minio_data
+from node.migration.minio_drives.state import has_minio_data, to_drive_path
 from node.storage_engine.folder_files import SECRETS_NAME
 
 if TYPE_CHECKING:
@@ -189,7 +189,10 @@ def _recheck_awaited_drives(
     named: ResolvedSettings, placed: ResolvedSettings, folders: Sequence[Folder]
 ) -> tuple[str, ...]:
     """Only a mounted disk shows that the drives are in hidden folders. The node then restarts to use those."""
-    if place_drives_beside_minio(named).values["volumes"] != placed.values["volumes"]:
+    responsive = (each.path for each in folders if each.mount and not each.is_formatted)
+    if any(os.path.isdir(to_drive_path(path)) for path in responsive) and (
+        place_drives_beside_minio(named).values["volumes"] != placed.values["volumes"]
+    ):
         return ()
     return list_awaited_drives(placed, folders)
 
