@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from tests.fakes.bucket_histories import KINDS
-from tests.fakes.bucket_reference import BucketReference, Request, name_of
+from tests.fakes.bucket_reference import BucketReference, Request, is_marker, name_of
 from tests.interop.s3_histories import S3History
 from tests.interop.test_minio_takeover import pause_before_the_copy
 from tests.servers.process import Servers, until
@@ -29,9 +29,12 @@ def adapt_to_minio(request: Request, reference: BucketReference) -> Request | No
     request = request._replace(condition="")
     if request.action == "versioning" and not reference.versioning:
         return None
-    if request.action == "delete":  # MinIO adds no marker to a key without versions
-        names = [name_of(one) for one in reference.keys[request.key]]
-        if not names or request.target not in ("", *names):
+    if request.action == "delete":
+        versions = reference.keys[request.key]
+        if request.target not in ("", *map(name_of, versions)):
+            return None
+        # MinIO adds a marker only on top of an object.
+        if not request.target and (not versions or is_marker(versions[0])):
             return None
     return request if deepcopy(reference).apply(request) == "ok" else None
 
@@ -40,6 +43,7 @@ def write_at_minio(history: S3History, count: int) -> None:
     while len(history.sent) <= count:
         if request := adapt_to_minio(history.draw(mostly_writes=True), history.reference):
             history.check(request)
+    history.check(Request("versions", value=("", "", 1000)))  # so a later difference is not MinIO's
 
 
 def send(histories: list[S3History], count: int) -> None:

@@ -20,13 +20,14 @@ from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster
 from tests.unit.migration.test_client_histories import Migrating
 from tests.unit.services.replication.replicating_cluster import TO_COPY, run_resync
 
+_EARLY_REQUESTS = 2  # before the first round of the copy, which might leave nothing
 _UNCOPIED = {VersionCopyState.MISSING, VersionCopyState.PLACEHOLDER}
 
 
 class Restoring(Migrating):
     """The backup creates the bucket, and `migrate start --objects-only` fills it from a surviving one."""
 
-    requests_before_the_end = 0  # those that began while a version was uncopied
+    early_requests = 0
 
     async def enter(self, settings: dict[str, str]) -> None:
         world, migration = self.world, self.world.node(1).engine.migration
@@ -54,12 +55,13 @@ class Restoring(Migrating):
         assert await self._is_restoring()
 
     async def advance(self) -> None:
-        await super().advance()
-        if self.requests_before_the_end < 5:
-            self.requests_before_the_end += await self._has_uncopied_version()
+        if self.early_requests < _EARLY_REQUESTS:
+            assert await self._has_uncopied_version()
+            self.early_requests += 1
+        else:
+            await super().advance()
 
     async def leave(self) -> None:
-        assert self.requests_before_the_end == 5
         await super().leave()
         assert not await self._is_restoring()
 
