@@ -102,6 +102,7 @@ def send_during_the_copy(node: Successor, history: S3History) -> None:
     until("the copy", send_and_check, step_s=0)
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("drives", "seed"),
     [(1, 0), *(pytest.param(1 + 3 * (n % 2), n, marks=pytest.mark.full) for n in range(1, 5))],

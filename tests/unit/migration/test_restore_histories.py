@@ -20,14 +20,13 @@ from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster
 from tests.unit.migration.test_client_histories import Migrating
 from tests.unit.services.replication.replicating_cluster import TO_COPY, run_resync
 
-_EARLY_REQUESTS = 2  # before the first round of the copy, which might leave nothing
 _UNCOPIED = {VersionCopyState.MISSING, VersionCopyState.PLACEHOLDER}
 
 
 class Restoring(Migrating):
     """The backup creates the bucket, and `migrate start --objects-only` fills it from a surviving one."""
 
-    early_requests = 0
+    has_begun = False
 
     async def enter(self, settings: dict[str, str]) -> None:
         world, migration = self.world, self.world.node(1).engine.migration
@@ -55,11 +54,11 @@ class Restoring(Migrating):
         assert await self._is_restoring()
 
     async def advance(self) -> None:
-        if self.early_requests < _EARLY_REQUESTS:
-            assert await self._has_uncopied_version()
-            self.early_requests += 1
-        else:
+        if self.has_begun:
             await super().advance()
+        else:  # a round of the copy might leave nothing for the first request
+            assert await self._has_uncopied_version()
+            self.has_begun = True
 
     async def leave(self) -> None:
         await super().leave()
