@@ -26,7 +26,6 @@ from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
 from node.migration.minio_drives.state import (
     TakeoverState,
-    has_minio_data,
     read_state,
     take_stamps,
     to_drive_path,
@@ -63,13 +62,11 @@ class TakeoverLaunch:
     parity: int | None = None
 
     def record(self) -> None:
-        """Also creates the drive on a disk of MinIO's that has none yet. Raises ConfigError.
-
-        An empty folder may be a bare mount point, so it is left alone until the node formats it.
-        """
-        for folder in filter(has_minio_data, self.folders):
+        """Also creates the drive in a folder that is new, such as a replacement. Raises ConfigError."""
+        for folder in self.folders:
             with contextlib.suppress(OSError):  # the node reports the drive as offline
-                folder_files.create_hidden_folder(to_drive_path(folder))
+                os.mkdir(to_drive_path(folder), 0o700)
+                folder_files.sync_directory(folder)
         try:
             write_state(self.folders, self.state)
         except Unavailable as error:

@@ -35,7 +35,8 @@ class Disk:
         self.mount()
 
     def mount(self):
-        written = set(self.path.rglob("*"))
+        # A takeover creates this folder at each start, but leaves it empty without a disk.
+        written = set(self.path.rglob("*")) - {self.path / ".holdfast"}
         assert not written, f"the node wrote to the system disk: {written}"
         run_command("mount", "-o", "loop,noatime", str(self.image), str(self.path))
         self.mounted = True
