@@ -31,7 +31,7 @@ def diff_immutable_attributes(source: Record, local: Record) -> list[str]:
 def diff_upload_layout(source: Record, local: Record) -> list[str]:
     same = {
         "ETag": source.etag == local.etag,
-        "parts": not (source.parts and local.parts) or _part_sizes(source) == _part_sizes(local),
+        "parts": not (source.parts and local.parts) or _has_same_parts(source, local),
         "checksum": source.checksums.items() <= local.checksums.items(),
         "storage class": _storage_class_matches(source, local),
     }
@@ -55,8 +55,12 @@ def _comparable_headers(record: Record) -> Mapping[str, str]:
     return headers
 
 
-def _part_sizes(record: Record) -> list[tuple[int, int]]:
-    return [(part.number, part.size) for part in record.parts]
+def _has_same_parts(source: Record, local: Record) -> bool:
+    """During a restore, the source also gets replicas of new versions, and replication closes gaps in part numbers."""
+    return [(part.number, part.size) for part in source.parts] in (
+        [(part.number, part.size) for part in local.parts],
+        [(number, part.size) for number, part in enumerate(local.parts, start=1)],
+    )
 
 
 def _storage_class_matches(source: Record, local: Record) -> bool:

@@ -46,7 +46,10 @@ class S3History:
             self._send(Request("versioning", value=versioning))
 
     def draw(self, **options: Any) -> Request:
-        return self.reference.draw(self.rng, **options)
+        request = self.reference.draw(self.rng, **options)
+        if request.action == "bulk":  # the response does not tell one key's entries apart
+            return request._replace(value=list({one.key: one for one in request.value}.values()))
+        return request
 
     def check(self, request: Request) -> None:
         self.sent.append(request)
