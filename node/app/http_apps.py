@@ -198,5 +198,5 @@ class HttpApps:
             engine.nodes_below_feature_level,
             engine.cluster.clock,
             create_key=migration.create_key,
-            wake=maintenance.migration.wake,
+            worker=maintenance.migration,
         )

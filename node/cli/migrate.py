@@ -99,6 +99,8 @@ def show_status(
     for row in rows:
         if row.waits:
             terminal.print(f"{row.bucket} is blocked: {row.waits}")
+        if row.stalled:
+            terminal.print(row.stalled)
     if bucket:
         _print_task_reports(rows[0], rows[0].reports, terminal)
 
@@ -110,6 +112,8 @@ def _format_state(row: responses.Migration) -> str:
         return "rechecked"
     if row.state == "resting" and row.whole:
         return "fully copied"
+    if row.stalled:
+        return "incomplete"
     return _STATES.get(row.state, row.state)
 
 
@@ -335,6 +339,7 @@ def _wait_while(
     """Shows the progress, and returns the last status. Raises RequestFailed if the migration is paused or stalls."""
     bucket, terminal = row.bucket, make_plain_console(err=True)
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
+    has_explained = terminal.is_terminal  # where the progress line has the reason
     with terminal.status("", spinner="line") as line:
         while is_pending(row):
             line.update(make_text(f"{row.task}: {', '.join(_format_progress(row))} {row.waits}"))
@@ -345,6 +350,9 @@ def _wait_while(
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
                 )
+            if row.waits and not has_explained:
+                has_explained = True
+                print_line(f"waiting: {row.waits}", err=True)
             if not row.waits:
                 progressed_at = time.monotonic()
             elif time.monotonic() - progressed_at > MIGRATION_STALL_TIMEOUT_S:
@@ -388,6 +396,12 @@ def finish_migration(
             deleting.append(row)
         else:
             print_line(f"{name}: finishing; the migration's state is removed in the background")
+        if force and not (row.whole or row.recheck):
+            print_line(
+                f"warning: {name} was not fully copied. What exists only at {row.source} is not served "
+                "any more, so keep that data if you need it",
+                err=True,
+            )
     refusals += [
         f"{row.bucket} was not finished, and the originals named above were kept."
         for row in deleting

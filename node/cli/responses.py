@@ -531,6 +531,7 @@ class Migration(Struct, frozen=True, kw_only=True):
     wanted: tuple[str, ...] = ()
     whole: bool = False
     waits: str = ""
+    stalled: str = ""
     unproven: str = ""
     versions: int = 0
     size_bytes: int = 0

@@ -46,11 +46,13 @@ from node.migration.bucket_settings import (
 from node.migration.copier import CreateKey
 from node.migration.job import ATTRIBUTES, COMPARISONS, MigrationJob, TaskKind
 from node.migration.job_store import JobStore
+from node.migration.key_scanner import read_local_side
 from node.migration.listing_parser import parse_xml
 from node.migration.remote_source import SourceBucket
 from node.migration.restored_buckets import check_can_fill, start_filling
 from node.migration.source import Source
 from node.migration.source_factory import SourceFactory
+from node.migration.worker import MigrationWorker
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentConflict
 from node.services.identity.callers import Caller
@@ -83,11 +85,11 @@ class MigrationAdmin:
         clock: Clock,
         *,
         create_key: CreateKey,
-        wake: Callable[[], None],
+        worker: MigrationWorker,
     ) -> None:
-        """`below(level)` returns the nodes that lack a feature level. `wake` wakes this node's migration worker."""
+        """`below(level)` returns the nodes that lack a feature level."""
         self._create_key = create_key
-        self._wake = wake
+        self._worker = worker
         self._objects = objects
         self._job_store = job_store
         self._sources = sources
@@ -219,7 +221,7 @@ class MigrationAdmin:
             await start_filling(self._objects, into, job.source_path, deadline)
         else:
             await self._create_bucket(job, plan, deadline)
-        self._wake()
+        self._worker.wake()
         return self._describe_job(job)
 
     async def _create_bucket(
@@ -380,8 +382,14 @@ class MigrationAdmin:
             raise _no_migration_error(bucket)
         if not job.is_takeover:
             return models.TakeoverLosses()
-        losses, next_after = await takeover_admin.list_unreadable_objects(
-            job, self._sources.for_job(job), after
+        losses, next_after = await takeover_admin.list_uncopyable_objects(
+            job,
+            self._sources.for_job(job),
+            after,
+            self._worker.space,
+            lambda diff: read_local_side(
+                self._objects, self._job_store, bucket, diff, lambda: deadline
+            ),
         )
         if not after:
             _, settings = await self._compare_bucket_settings(scope, caller, job, deadline)
@@ -429,7 +437,7 @@ class MigrationAdmin:
 
     async def continue_live(self, target: str, *, deadline: float) -> tuple[models.Migration, ...]:
         await takeover_admin.continue_live(self._job_store, self._sources, target, deadline)
-        self._wake()
+        self._worker.wake()
         return await self.list_migrations(deadline=deadline)
 
     async def _update_job(
@@ -438,7 +446,7 @@ class MigrationAdmin:
         job = await self._job_store.update(bucket, change, deadline=deadline)
         if job is None:
             raise _no_migration_error(bucket)
-        self._wake()
+        self._worker.wake()
         return self._describe_job(job)
 
     def _require_feature_level(self, level: int) -> None:
@@ -452,6 +460,10 @@ class MigrationAdmin:
         return jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
 
     def _describe_job(self, job: MigrationJob) -> models.Migration:
+        if self._worker.is_paused and (job.wanted or job.ends or not job.is_between_tasks):
+            job = _with(
+                job, waits="all migrations are paused: run `holdfast jobs resume migration`"
+            )
         return to_api_migration(job, self._reason_cannot_finish(job))
 
 

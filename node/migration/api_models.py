@@ -21,6 +21,7 @@ def to_api_migration(job: MigrationJob, unverified_reason: str) -> models.Migrat
         wanted=job.wanted,
         whole=job.whole,
         waits=job.waits,
+        stalled=jobs.describe_stall(job),
         unproven=unverified_reason,
         accepted=job.accepted,
         recheck=job.recheck,

@@ -14,6 +14,7 @@ import msgspec
 
 from node.base.limits import MAX_MIGRATION_REPORT_LINES
 from node.base.model.buckets import MINIO_DRIVES
+from node.base.model.quantities import format_count
 
 MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
 MIGRATION_RATE_SAMPLES = 20
@@ -373,6 +374,21 @@ def reason_not_verified(job: MigrationJob, *, complete: bool = False) -> str:
     if complete and last.totals is None and not job.is_takeover:
         return "a node of an earlier version took part in the last comparison"
     return ""
+
+
+def describe_stall(job: MigrationJob) -> str:
+    """Returns what a takeover has failed to copy, and the remedy, or "". It has no rounds that would try again."""
+    copies = [job.reports[task] for task in COPYING if task in job.reports]
+    is_idle = job.is_between_tasks and not (job.wanted or job.paused or job.ends)
+    if not (job.is_takeover and is_idle and copies) or job.whole:
+        return ""
+    failed = max(copies, key=lambda report: report.finished_s).tally.failed
+    if not failed:
+        return ""
+    return (
+        f"the takeover of {job.bucket} has stopped with {format_count(failed, 'version')} not copied; "
+        f"`holdfast migrate status {job.bucket}` says why, and `holdfast migrate verify {job.bucket}` tries again"
+    )
 
 
 def recent_throughput(job: MigrationJob) -> tuple[float, float]:

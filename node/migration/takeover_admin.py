@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 import msgspec
 
 from node.api.admin.models.migrations import UnmigratedSetting
 from node.api.s3.imported_settings import UnsupportedSetting
 from node.base.errors import CodedError
+from node.base.limits import MIB
 from node.base.model.listings import ListRequest
 from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
 from node.migration.job import MigrationJob, TaskKind
 from node.migration.job_store import JobStore
+from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.minio_drives.drive_source import DriveSourceVersion, is_foreign
 from node.migration.minio_drives.drives import MinioDrives
+from node.migration.minio_drives.free_space import MAKE_ROOM, FreeSpace
 from node.migration.minio_drives.stored_settings import SERVER_SETTING
 from node.migration.source import Source
 from node.migration.source_factory import SourceFactory
@@ -27,7 +30,10 @@ OBJECTS, BUCKETS, IDENTITIES, SERVER_SETTINGS = LOSS_NAMES = (
     "server-settings",
 )
 _LOSSES_SHOWN = 10
+_UNCOPIED = (VersionCopyState.MISSING, VersionCopyState.PLACEHOLDER)
 _with = msgspec.structs.replace
+
+AddLocalSide = Callable[[KeyDiff], Awaitable[KeyDiff]]
 
 
 class _ServerInfo(msgspec.Struct):
@@ -54,8 +60,8 @@ def _classify_note(note: str) -> str:
     return SERVER_SETTINGS if note.startswith(SERVER_SETTING) else IDENTITIES
 
 
-async def list_unreadable_objects(
-    job: MigrationJob, source: Source, after: str
+async def list_uncopyable_objects(
+    job: MigrationJob, source: Source, after: str, space: FreeSpace, add_local: AddLocalSide
 ) -> tuple[list[UnmigratedSetting], str | None]:
     """Returns those on one page of the listing, and the cursor of the next. Damaged data shows only when it is read."""
     if job.whole or OBJECTS in job.accepted:
@@ -67,6 +73,16 @@ async def list_unreadable_objects(
         for one in versions
         if isinstance(one, DriveSourceVersion) and is_foreign(one)
     ]
+    room = await space.measure_room_for_reclaim()
+    for key, versions in page.keys.items():
+        if any(one.size > room for one in versions):
+            diff = await add_local(KeyDiff(key=key, source=versions))
+            problem = f"it is larger than the {room // MIB:,} MiB that are free: {MAKE_ROOM}"
+            lines += [
+                jobs.format_report_line(key, one.version, problem)
+                for one, state, _ in diff.classify_versions()
+                if one.size > room and state in _UNCOPIED
+            ]
     return [
         UnmigratedSetting(name=OBJECTS, text=f"{job.bucket}/{line}") for line in lines
     ], page.after

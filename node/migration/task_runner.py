@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from node.base.errors import ClientError, CodedError, HoldfastError
+from node.base.errors import ClientError, CodedError, HoldfastError, QuorumLost
 from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state
 from node.base.model.objects import Subresource
@@ -25,7 +25,7 @@ from node.migration.copy_back import ReverseCopier
 from node.migration.job import MigrationJob, TaskKind
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
-from node.migration.minio_drives.free_space import FreeSpace
+from node.migration.minio_drives.free_space import MAKE_ROOM, FreeSpace
 from node.migration.reclaimer import KeyWork, Reclaimer
 from node.migration.remote_source import SourceBucket
 from node.migration.source import Source, SourceChanged
@@ -52,7 +52,7 @@ class TaskRunner:
         self._copier = copier
         self._verifier = verifier
         self._copy_back = copy_back
-        self._space = space
+        self.space = space
         self._clock = clock
         reclaimer = Reclaimer(objects.cluster, self._copy_key, verifier)
         self._work: dict[TaskKind, KeyWork] = {
@@ -78,9 +78,7 @@ class TaskRunner:
     async def check_room(self, job: MigrationJob) -> None:
         """Stops the first copy of a takeover that cannot fit, before it takes the space that clients need."""
         if job.is_takeover and job.task is TaskKind.COPY and not (job.reports or job.ranges):
-            async with self._space.reserve(
-                job, max(job.ahead.size_bytes - job.tally.size_bytes, 0)
-            ):
+            async with self.space.reserve(job, max(job.ahead.size_bytes - job.tally.size_bytes, 0)):
                 pass
 
     async def _copy_key_back(
@@ -118,7 +116,7 @@ class TaskRunner:
                 if state is VersionCopyState.CHANGED and await self._is_versioned(job.bucket):
                     await self._delete_null_version(job, source, diff, version)
                 if state not in (VersionCopyState.PRESENT, VersionCopyState.SUPERSEDED):
-                    async with self._space.reserve(job, version.size if job.is_takeover else 0):
+                    async with self.space.reserve(job, version.size if job.is_takeover else 0):
                         copied = await self._copier.copy(source, job.bucket, version)
                     _record_copy_result(outcome, version, copied)
                     covered = True
@@ -268,4 +266,6 @@ async def _source_has_original(source: Source, key: str, record: Record) -> bool
 
 
 def error_text(error: HoldfastError) -> str:
+    if isinstance(error, QuorumLost) and error.drives_full:
+        return f"the drives are full: {MAKE_ROOM}"
     return str(error) or type(error).__name__

@@ -1,4 +1,4 @@
-"""Finds the operations that wait for a migration, so that the status names them."""
+"""Finds the operations that wait for a migration, and the takeovers that need help, so that the status names them."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from node.base.model.operation_pairs import (
     find_obstacle,
 )
 from node.base.model.replication import REPLICATION
+from node.migration.job import describe_stall
 from node.migration.job_store import JobStore
 from node.migration.minio_drives.drives import MinioDrives
 from node.runtime.observe.problems import Problem, make_problem
@@ -26,6 +27,7 @@ from node.services.jobs.catalog import find_job
 from node.services.objects.store import ObjectStore
 
 _BUCKETS_SHOWN = 3
+_AFTER_STALL = "remove that cause first; docs/minio/takeover.md has the remedies"
 _ORIGINALS = "MinIO's files"
 
 
@@ -63,12 +65,18 @@ class WaitingOperations:
                     if obstacle := find_obstacle(operation, state):
                         waiting.setdefault((operation, state, obstacle), []).append(bucket)
         found = [_describe_wait(*cause, names) for cause, names in waiting.items()]
-        if has_takeover:
-            with suppress(TargetDown):  # MinIO is running, and the migration says so
-                found += await self._check_originals()
+        return found + (await self._check_takeovers() if has_takeover else [])
+
+    async def _check_takeovers(self) -> list[Problem]:
+        jobs = self._job_store.iter_jobs(self._new_deadline)
+        partial = [job async for job in jobs if job.is_takeover and not job.whole]
+        stalls = list(filter(None, map(describe_stall, partial)))[:_BUCKETS_SHOWN]
+        found = [make_problem("TakeoverUnfinished", "", text, _AFTER_STALL) for text in stalls]
+        with suppress(TargetDown):  # MinIO is running, and the migration says so
+            found += await self._check_originals(partial[0].bucket) if partial else []
         return found
 
-    async def _check_originals(self) -> list[Problem]:
+    async def _check_originals(self, bucket: str) -> list[Problem]:
         """The store's own redundancy says nothing about the objects that only MinIO's files have."""
         obstacle = find_obstacle(Operation.DRIVE_REPLACEMENT, State.TAKEOVER)
         usable, count = await self._drives.run(
@@ -76,13 +84,10 @@ class WaitingOperations:
         )
         if obstacle is None or usable == count > 0:
             return []
-        async for job in self._job_store.iter_jobs(self._new_deadline):
-            if job.is_takeover and not job.whole:
-                left = f"only {usable} of MinIO's {count}" if usable else "none of MinIO's"
-                summary = f"{left} drives can be read, and {job.bucket} is not fully copied; {obstacle.reason}"
-                problem = make_problem("RedundancyReduced", _ORIGINALS, summary, obstacle.remedy)
-                return [replace(problem, needs_action=True)]  # no repair restores it
-        return []
+        left = f"only {usable} of MinIO's {count}" if usable else "none of MinIO's"
+        summary = f"{left} drives can be read, and {bucket} is not fully copied; {obstacle.reason}"
+        problem = make_problem("RedundancyReduced", _ORIGINALS, summary, obstacle.remedy)
+        return [replace(problem, needs_action=True)]  # no repair restores it
 
 
 def _list_configured_operations(settings: Mapping[str, str]) -> Iterator[Operation]:

@@ -104,6 +104,7 @@ class MigrationWorker:
         self._sources = sources
         self._scanner = scanner
         self._tasks = tasks
+        self.space = tasks.space
         self._cross_check = cross_check
         self._cleanup = cleanup
         self._handle = handle
@@ -118,6 +119,10 @@ class MigrationWorker:
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
+
+    @property
+    def is_paused(self) -> bool:
+        return self._handle.paused
 
     def wake(self) -> None:
         """Makes the next run check for work that an operator has just requested on this node."""

@@ -123,3 +123,37 @@ def test_a_dead_drive_is_taken_over_empty_and_an_unmounted_one_is_left_alone(tmp
         with node:
             until("the rebuild", lambda: any(minio.drives[2].glob(".holdfast/shards/*/*")))
             assert read_all(node.s3) == expected
+
+
+@pytest.mark.full
+def test_an_object_without_room_stops_a_reclaim_and_is_named_until_it_is_copied(tmp_path):
+    with Servers() as servers:
+        minio = MinioFolders(servers, tmp_path, 1)
+        disk, larger = Disk(minio.drives[0], 120), tmp_path / "larger"
+        servers.callback(disk.unmount)
+        larger.mkdir()
+        with minio:
+            for bucket in ("plain", "versions"):
+                minio.s3.create_bucket(Bucket=bucket)
+            for key, size in (("large", 60 * MIB), ("small", MIB)):
+                minio.s3.put_object(Bucket="plain", Key=key, Body=os.urandom(size))
+            expected = read_all(minio.s3)
+        originals, reclaim = count_originals(minio), ("migrate", "reclaim", "plain", "--yes")
+        with Successor(minio) as node:
+            until("the pause", lambda: "drive add NEW" in node.migrations()["plain"]["waits"])
+            assert "plain/large: it is larger than" in node.command(*reclaim, code=1)
+            assert count_originals(minio) == originals
+
+            node.command(*reclaim, "--accept-loss", "objects", code=1)
+            assert "incomplete" in node.command("migrate", "status")
+            stalled = "1 version not copied"
+            until("the status", lambda: stalled in node.command("status", code=None), step_s=1)
+            node.command("drive", "add", larger, "--yes", "--wait")
+            node.command("drive", "remove", minio.drives[0] / ".holdfast", "--yes")
+            until(
+                "the move",
+                lambda: "keep it" in (text := node.command("layout")) and "MinIO" in text,
+            )
+            node.command("migrate", "verify", "plain")
+            node.finish()
+            assert read_all(node.s3) == expected

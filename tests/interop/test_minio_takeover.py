@@ -141,6 +141,7 @@ def test_clients_see_what_minio_served_before_during_and_after_the_copy(servers,
     with node:
         assert_same(expected, observe(node.s3))
         assert [each["versions"] for each in node.migrations().values()] == [0, 0, 0]
+        assert "jobs resume migration" in node.migrations()["plain"]["waits"]
         held = next(version for key, version in expected["locked"][0] if key == "held")
         at = {"Bucket": "locked", "Key": "held", "VersionId": held}
         assert error_of(node.s3.delete_object, **at) == "AccessDenied"

@@ -116,7 +116,7 @@ _REMEDIES = {
     State.RESTORE: _FINISH,
     State.LAYOUT_CHANGE: "wait for its end (see `holdfast pool list`)",
     State.REBUILD: "bring back offline drives, and wait for any rebuild (see `holdfast heal`)",
-    State.UNFINALIZED_UPGRADE: "run `holdfast upgrade finalize`",
+    State.UNFINALIZED_UPGRADE: "run `holdfast upgrade finalize`, with no node held by HOLDFAST_FEATURE_LEVEL",
 }
 
 

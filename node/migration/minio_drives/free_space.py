@@ -19,6 +19,7 @@ from node.runtime.system.shared_space import identify_spaces
 CLIENT_FRACTION = (
     0.05  # of each file system; only one copy at a time, which frees as much, may use it
 )
+MAKE_ROOM = "free some space, or move to a larger disk with `holdfast drive add NEW` and `holdfast drive remove OLD`"
 _MEASURE_EVERY_S = 1.0
 
 
@@ -58,6 +59,11 @@ class FreeSpace:
             self._finished.set()
             self._finished = asyncio.Event()
 
+    async def measure_room_for_reclaim(self) -> int:
+        """Returns the size of the largest object that a reclaim can copy now."""
+        await self._measure()
+        return max(self._free + self._in_progress, 0)
+
     async def _measure(self) -> None:
         views = self._cluster.views
         paths = [slot.path for view in views for slot in view.slots]
@@ -90,8 +96,8 @@ def _no_room_error(job: MigrationJob, needed: int, free: int) -> HoldfastError:
     """While originals are being deleted, one large object must not stop the others."""
     sizes = f"{-(-needed // MIB):,} MiB are needed, and {free // MIB:,} MiB can be spared"
     if job.deletes_originals:
-        return CodedError("InvalidRequest", f"there is no room for its copy: {sizes}")
+        return CodedError("InvalidRequest", f"there is no room for its copy ({sizes}): {MAKE_ROOM}")
     return TargetDown(
-        f"there is no room for a second copy of the data ({sizes}). Free some space, or run `holdfast migrate "
-        "reclaim --all`, which deletes each original after verifying its copy"
+        f"there is no room for a second copy of the data ({sizes}): {MAKE_ROOM}. Otherwise run `holdfast "
+        "migrate reclaim --all`, which deletes each original after verifying its copy"
     )

@@ -56,7 +56,7 @@ class Operator:
             lambda level: self.behind,
             node.server.clock,
             create_key=there.create_key,
-            wake=self.maintenance.migration.wake,
+            worker=self.maintenance.migration,
         )
 
     def by(self) -> float:

@@ -51,3 +51,9 @@ def test_finish_fails_if_the_takeover_does_not_end(node: str) -> None:  # noqa: 
 def test_a_task_for_all_buckets_fails_if_there_is_none(node: str, command: str) -> None:  # noqa: F811
     script()
     assert migrate(node, *command.split(), "--all") == (1, [])
+
+
+def test_forced_finish_warns_of_what_is_not_copied(node: str) -> None:  # noqa: F811
+    script(a={"whole": True}, b={})
+    output = run("migrate", "finish", "--all", "--force", "--console", node, **ROOT).output
+    assert "b was not fully copied" in output and "a was not" not in output

@@ -449,7 +449,7 @@ def test_source_buckets_are_listed_in_pages(monkeypatch: pytest.MonkeyPatch) -> 
             engine.nodes_below_feature_level,
             world.clock,
             create_key=engine.migration.create_key,
-            wake=world.node(1).maintenance.migration.wake,
+            worker=world.node(1).maintenance.migration,
         )
         listed = await world.on(1, lambda _, d: admin.list_source_buckets("default"))
         assert tuple(name for name in listed if name.startswith("bucket-")) == names

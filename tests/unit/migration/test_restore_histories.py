@@ -45,7 +45,8 @@ class Restoring(Migrating):
                 lambda _: (),
                 world.clock,
             )
-            admin = MigrationAdmin(*parts, create_key=migration.create_key, wake=lambda: None)
+            worker = world.node(1).maintenance.migration
+            admin = MigrationAdmin(*parts, create_key=migration.create_key, worker=worker)
             options = NewMigration(target="default", bucket=SOURCE, into=HERE, objects_only=True)
             return admin.start(unused, unused, options, deadline=deadline)
 

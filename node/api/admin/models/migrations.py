@@ -101,7 +101,7 @@ class Migration(ApiModel):
     `counted` means that the expected totals are final, and `whole` that everything has been copied. `waits` is why
     the task is blocked, and `unproven` why the migration cannot be finished yet. `accepted` names the accepted
     losses. `recheck` means that a finished migration is being verified again, and `takeover` that the source is the
-    drives of a stopped MinIO.
+    drives of a stopped MinIO. `stalled` is set if a takeover has stopped without copying everything.
     """
 
     bucket: str
@@ -112,6 +112,7 @@ class Migration(ApiModel):
     wanted: tuple[str, ...] = ()
     whole: bool = False
     waits: str = ""
+    stalled: str = ""
     unproven: str = ""
     versions: int = 0
     size_bytes: int = 0
