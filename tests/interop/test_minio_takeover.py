@@ -18,7 +18,7 @@ from tests.interop.source_data import MIB
 from tests.servers.holdfast import PASSWORD, USER
 from tests.servers.minio import mc
 from tests.servers.process import Servers, request, until
-from tests.servers.takeover import COMPRESSION, MinioFolders, Successor
+from tests.servers.takeover import COMPRESSION, MinioFolders, Successor, pause_before_the_copy
 
 BUCKETS = {"plain": False, "versions": True, "locked": True}  # whether each is versioned
 UNUSUAL_USERS = ("root", "Writer", "ä+b@example.com", "root-access-keys")
@@ -114,13 +114,6 @@ def assert_same(expected: dict[str, Any], actual: dict[str, Any]) -> None:
             assert expected[name][1] == actual[name][1]
         else:
             assert expected[name] == actual[name], name
-
-
-def pause_before_the_copy(node: Successor) -> None:
-    """A takeover copies at once, so the job is paused in an earlier start, before MinIO has any bucket."""
-    with node:
-        node.command("jobs", "pause", "migration")
-    node.env["HOLDFAST_MINIO_CHANGES"] = "merge"
 
 
 @pytest.mark.parametrize("count", [4, pytest.param(1, marks=pytest.mark.full)])

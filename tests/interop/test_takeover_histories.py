@@ -11,9 +11,8 @@ import pytest
 from tests.fakes.bucket_histories import KINDS
 from tests.fakes.bucket_reference import BucketReference, Request, is_marker, name_of
 from tests.interop.s3_histories import S3History
-from tests.interop.test_minio_takeover import pause_before_the_copy
 from tests.servers.process import Servers, until
-from tests.servers.takeover import MinioFolders, Successor
+from tests.servers.takeover import MinioFolders, Successor, pause_before_the_copy
 
 # The kinds of bucket whose copy is paused, has partly run, and is running.
 FEW = {"paused": ("unversioned", "suspended"), "partial": ("locked",), "running": ("enabled",)}

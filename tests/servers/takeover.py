@@ -130,3 +130,10 @@ class Successor(Holdfast):
     def finish(self, *options: str) -> None:
         self.command("migrate", "finish", "--all", *options)
         until("the end of the takeover", lambda: not self.migrations(), 180)
+
+
+def pause_before_the_copy(node: Successor) -> None:
+    """A takeover copies at once, so the job is paused in an earlier start, before MinIO has any bucket."""
+    with node:
+        node.command("jobs", "pause", "migration")
+    node.env["HOLDFAST_MINIO_CHANGES"] = "merge"

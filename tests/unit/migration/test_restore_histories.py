@@ -17,7 +17,7 @@ from tests.fakes.bucket_histories import KINDS, check_history
 from tests.fakes.bucket_reference import KEYS
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster
-from tests.unit.migration.test_client_histories import Migrating
+from tests.unit.migration.migration_states import Migrating
 from tests.unit.services.replication.replicating_cluster import TO_COPY, run_resync
 
 _UNCOPIED = {VersionCopyState.MISSING, VersionCopyState.PLACEHOLDER}

@@ -185,7 +185,7 @@ def test_all_displays_agree_on_generated_combinations():
             (p.summary, p.remedy) for p in due
         ]
         assert (summarize_health(status).level is Severity.GOOD) == (
-            not change and all(p.code == "DriveInMemory" for p in local)
+            not change and all(p.code in ("DriveInMemory", "JobWaiting") for p in local)
         )
         assert due or (status.write_ready and not any(each.needs_action for each in local))
         alerts = {(a.name, a.subject) for a in monitor.active}
