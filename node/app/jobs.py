@@ -183,6 +183,9 @@ def build_main_process_jobs(
             maintenance.migration.run_once,
             lambda: has_settings() and not node.takeover.not_ready_reason,
         ),
+        make_periodic_job(
+            "waiting-operations", maintenance.waiting.run_once, maintenance.waiting.is_due
+        ),
         PeriodicJob("principal-ids", backfill.run_once, once_serving(backfill.is_due)),
         *_build_per_process_jobs(engine),
     )

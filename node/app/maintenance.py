@@ -33,6 +33,7 @@ from node.cluster.quorum.cluster import (
 )
 from node.cluster.state.rollback_check import RollbackCheck
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
+from node.migration.waiting_operations import WaitingOperations
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
@@ -183,6 +184,7 @@ class Maintenance:
         self.migration = engine.migration.build_worker(
             sender.copy_version_to, job("migration"), core.settings.drive_reserve
         )
+        self.waiting = WaitingOperations(objects, engine.migration, self.migration)
 
         vault, log = engine.vault_client, get_logger("holdfast.vault")
         self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None

@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from node.base.errors import HoldfastError, NoSuchBucket, TargetDown
-from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.limits import MIGRATION_DEADLINE_S, MIGRATION_POLL_INTERVAL_S
 from node.base.model.inventory_rules import INVENTORY
 from node.base.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
 from node.base.model.operation_pairs import (
@@ -20,8 +20,8 @@ from node.base.model.operation_pairs import (
 )
 from node.base.model.replication import REPLICATION
 from node.migration.job import describe_stall
-from node.migration.job_store import JobStore
-from node.migration.minio_drives.drives import MinioDrives
+from node.migration.service import MigrationService
+from node.migration.worker import MigrationWorker
 from node.runtime.observe.problems import Problem, make_problem
 from node.services.jobs.catalog import find_job
 from node.services.objects.store import ObjectStore
@@ -32,10 +32,16 @@ _ORIGINALS = "MinIO's files"
 
 
 class WaitingOperations:
-    def __init__(self, objects: ObjectStore, job_store: JobStore, drives: MinioDrives) -> None:
+    """A job of its own, because copying one object can occupy the migration's job for hours."""
+
+    def __init__(
+        self, objects: ObjectStore, migration: MigrationService, worker: MigrationWorker
+    ) -> None:
         self._objects = objects
-        self._job_store = job_store
-        self._drives = drives
+        self._job_store = migration.job_store
+        self._drives = migration.sources.drives
+        self._worker = worker
+        self._next_run_at = 0.0
         self.problems: Sequence[Problem] = ()
 
     def _new_deadline(self) -> float:
@@ -46,12 +52,19 @@ class WaitingOperations:
         found = (each for each in self.problems if each.subject == _ORIGINALS)
         return next((f"{each.summary}: {each.remedy}" for each in found), "")
 
-    async def refresh(self, buckets: Sequence[str]) -> None:
-        """`buckets` are those with a migration. The leader node reports for all. A failure keeps the last result."""
-        with suppress(HoldfastError):
-            self.problems = await self._find(buckets) if self._objects.cluster.is_leader() else ()
+    def is_due(self) -> bool:
+        may_exist = self._worker.has_migrations or self._worker.is_paused or bool(self.problems)
+        return may_exist and self._objects.cluster.clock.monotonic() >= self._next_run_at
 
-    async def _find(self, buckets: Sequence[str]) -> list[Problem]:
+    async def run_once(self) -> None:
+        """The leader node reports for all. A failure keeps the last result, and the migration reports its cause."""
+        cluster = self._objects.cluster
+        with suppress(HoldfastError):
+            self.problems = await self._find() if cluster.is_leader() else ()
+        self._next_run_at = cluster.clock.monotonic() + MIGRATION_POLL_INTERVAL_S
+
+    async def _find(self) -> list[Problem]:
+        buckets = await self._job_store.list_migrating_buckets(deadline=self._new_deadline())
         waiting: dict[tuple[Operation, State, Obstacle], list[str]] = {}
         has_takeover = False
         for bucket in buckets:

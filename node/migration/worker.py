@@ -52,7 +52,6 @@ from node.migration.remote_source import SourceBucket
 from node.migration.source import MIGRATION_RANGE_BYTES, Source
 from node.migration.source_factory import SourceFactory
 from node.migration.task_runner import TaskRunner, error_text
-from node.migration.waiting_operations import WaitingOperations
 from node.runtime.observe.log import Log
 from node.services.jobs.job import JobHandle
 from node.services.objects.store import ObjectStore
@@ -109,9 +108,8 @@ class MigrationWorker:
         self._cleanup = cleanup
         self._handle = handle
         self._log = log
-        self.waiting = WaitingOperations(objects, job_store, sources.drives)
         self._next_run_at = 0.0
-        self._was_paused = False
+        self.has_migrations = False  # as of the last run
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
         self._yields_until: dict[str, float] = {}  # by target
         self._busy_at = 0.0  # when the last range ended or failed slowly
@@ -133,15 +131,11 @@ class MigrationWorker:
     async def run_once(self) -> None:
         """Starts ranges for at most MIGRATION_RUN_S. When idle, checks every MIGRATION_POLL_INTERVAL_S."""
         now = self._clock.monotonic()
-        is_resumed = self._was_paused and not self._handle.paused
-        if now < self._next_run_at and not is_resumed:
+        if now < self._next_run_at or self._handle.paused:
             return
-        self._was_paused = self._handle.paused
         self._next_run_at = now + MIGRATION_POLL_INTERVAL_S
         buckets = await self._job_store.list_migrating_buckets(deadline=self._new_deadline())
-        await self.waiting.refresh(buckets)
-        if self._handle.paused:
-            return
+        self.has_migrations = bool(buckets)
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
         self._handle.untrack_all(keep=buckets)
         # The bucket that failed last goes last, or it would use up every retry of its target.
@@ -167,7 +161,6 @@ class MigrationWorker:
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
-                self._next_run_at = 0.0  # so that the status stops naming what has waited for it
             self._report_progress(bucket, job)
             if job is None or job.ends or job.paused or job.is_between_tasks:
                 return False

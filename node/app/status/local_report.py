@@ -142,7 +142,7 @@ class LocalReporter:
             lifecycle=maintenance.engine.lifecycle.status,
             replication_problem=maintenance.replication.status.problem,
             inventory_problem=maintenance.engine.inventories.problem,
-            originals_problem=maintenance.migration.waiting.describe_originals(),
+            originals_problem=maintenance.waiting.describe_originals(),
             alerts=node.alerts.active,
             clock_s=node.core.clock.now(),
             pending_alerts=node.alerts.pending,
