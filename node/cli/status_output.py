@@ -92,7 +92,7 @@ def format_upgrade_status(upgrade: responses.Upgrade) -> list[str]:
         lines.append(
             "stored layout: not started; when you need no downgrade to 0.2.0, run `holdfast upgrade finalize`"
             + (f". It cannot start while {blockers}" if blockers else "")
-            + ": upgrade, or unset HOLDFAST_FEATURE_LEVEL" * ("feature level" in blockers)
+            + (": upgrade, or unset HOLDFAST_FEATURE_LEVEL" if "feature level" in blockers else "")
         )
     return lines
 

@@ -44,7 +44,7 @@ class Operation(StrEnum):
     JOIN = "join"
     DRIVE_REPLACEMENT = "drive replacement"
     SCRUB = "scrub"
-    UPKEEP = "upkeep"  # only for jobs that need no complete view of a bucket, and change nothing that clients see
+    UPKEEP = "upkeep"  # only for jobs that need no complete view of a bucket
 
 
 class Outcome(StrEnum):

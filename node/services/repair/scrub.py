@@ -121,10 +121,8 @@ class Scrubber:
 
     def _report_rebuilding_drives(self) -> None:
         """Shows why a requested pass does not begin."""
-        obstacle, waiting = (
-            find_obstacle(Operation.SCRUB, State.REBUILD),
-            self._requested - self._passes.keys(),
-        )
+        obstacle = find_obstacle(Operation.SCRUB, State.REBUILD)
+        waiting = self._requested - self._passes.keys()
         for _, local in list_serving_slots(self._cluster, self._drives):
             if obstacle and local.drive_id in waiting and local.usage and local.usage.rebuilding:
                 self._job.track(local.path).blocked = str(obstacle)
