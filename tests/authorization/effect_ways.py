@@ -142,7 +142,7 @@ class User:
         response = self._http.request(method, url, **more)
         return Response(response.status_code, response.content)
 
-    def multipart(self, key, headers, part_headers=None, of_steps=None):
+    def multipart(self, key, headers, part_headers=None, of_steps=None, repeats=True):
         """Returns the response of the first step that fails, or of the last one."""
         response = self.signed("POST", key, {"uploads": ""}, headers)
         if response.status >= 300:
@@ -156,8 +156,9 @@ class User:
             return response
         part = f"<Part><PartNumber>1</PartNumber><ETag>{ETAG}</ETag></Part>"
         body = f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
-        self.signed("POST", key, upload, of_steps, body).checked()
-        return self.signed("POST", key, upload, of_steps, body)  # as after a lost response
+        if repeats:  # as after a lost response
+            self.signed("POST", key, upload, of_steps, body).checked()
+        return self.signed("POST", key, upload, of_steps, body)
 
     def bulk_delete(self, key, version, etag, headers):
         entry = f"<Key>{key}</Key>" + (f"<VersionId>{version}</VersionId>" if version else "")
@@ -190,8 +191,10 @@ class User:
         yield "copy", self.signed("PUT", key(), {}, given | copied | misleading)
         yield "console copy", self.console_operation("CopyObject", key(), {}, given | copied)
         of_steps = _OF_WRITES | _OF_ACLS | condition
-        yield "multipart", self.multipart(key(), tagged, None, of_steps)
-        yield "part copy", self.multipart(key(), tagged, copied, of_steps)
+        # A repeated completion finds the new object, so its stored tags are not those of the effect.
+        repeats = "ExistingObjectTag" not in case.key
+        yield "multipart", self.multipart(key(), tagged, None, of_steps, repeats)
+        yield "part copy", self.multipart(key(), tagged, copied, of_steps, repeats)
         if not condition:
             yield "form", self.form(key(), given | {"tagging": tagging_xml(effect.new_tags)})
         if not effect.new_tags and effect.headers == condition:
