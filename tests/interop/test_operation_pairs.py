@@ -49,7 +49,9 @@ def assert_shown(store, obstacle):
 
 
 def assert_no_problems(store):
-    assert store.fetch("status")["problems"] == []
+    problems = store.fetch("status")["problems"]
+    # CI keeps the drives of these servers on a tmpfs, which the node rightly reports.
+    assert [each for each in problems if each["code"] != "DriveInMemory"] == []
 
 
 def begin(store, operation, state):
