@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 from collections.abc import Callable
 
 import pytest
 
 from node.base.limits import MIB
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.rpc.methods import LINK_LANES
 from node.cluster.state.delay_history import CALM_S
 from node.cluster.state.membership import Membership
@@ -99,6 +101,22 @@ def test_starved_cpus_fail_no_request(workers: int) -> None:
         await world.wait_healthy(60.0)
 
     run_with_load(scenario, workers)
+
+
+def test_an_overwrite_that_left_out_a_node_counts_the_late_votes_of_the_others(monkeypatch) -> None:
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        monkeypatch.setattr(Cluster, "is_straggler", lambda self, node: node != self.me)
+        for link in itertools.permutations(world.names, 2):
+            world.network.clog[link] = 0.5 if world.boxes[4].name in link else 0.03
+        # Each node expects its own last write, so its first attempt is refused.
+        for turn, number in enumerate((1, 2, 1, 2, 1)):
+            body = bytes([turn]) * len(LARGE)
+            response = await world.client.request(number, "PUT", "/bucket/key", body=body)
+            assert response.status == 200, response.reason
+            assert (await world.client.request(3, "GET", "/bucket/key")).body == body
+        world.network.clog.clear()
+
+    run_with_load(scenario)
 
 
 @parametrize_workers(in_ci=2)

@@ -525,7 +525,8 @@ class WriteCoordinator:
     async def _try_complete_in_doubt_write(self, attempt: CommitAttempt, deadline: float) -> bool:
         """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out.
 
-        The lookup may instead find that another writer has taken those drives, which aborts the attempt.
+        The lookup may instead find that another writer has taken those drives, which aborts the attempt. If it decides
+        nothing, the votes of quiet nodes still can, and nobody has waited for those yet.
         """
         if not (attempt.has_drives_without_data or attempt.has_lost_uploaded_shards):
             return False
@@ -538,8 +539,10 @@ class WriteCoordinator:
                 epoch = attempt.record.epoch
                 # Only a newer version makes drives drop this one, so those without it have never accepted it.
                 attempt.is_found_aborted = found.record.epoch < epoch and epoch in found.dead
-                return found.record.epoch == epoch
-        return False
+                if found.record.epoch == epoch:
+                    return True
+        await attempt.wait_until(lambda: attempt.is_decided, deadline - self._clock.monotonic())
+        return attempt.accepted
 
     async def _notify_after_late_votes(self, attempt: CommitAttempt, locked: LockedKey) -> None:
         """Waits for late votes, because the commit notification lists the missed slots. Releases the lock earlier."""
