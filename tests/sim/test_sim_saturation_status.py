@@ -75,7 +75,9 @@ def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() ->
         assert not alerts & {"DriveOffline", "ConditionDegraded", "FailurePredicted"}
 
         # Without use, the drives would now begin to rest, and their disks would not be checked.
-        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        # Creating a bucket is no such use.
+        for path in ("/bucket", "/bucket/key"):
+            assert (await world.client.request(1, "PUT", path)).status == 200
         await asyncio.sleep(20)
         with hang_drive(world.drive(2, 1)):
             await asyncio.sleep(25)
