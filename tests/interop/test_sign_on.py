@@ -21,7 +21,7 @@ from node.services.identity.minio_archive import read_archive
 from tests.cluster.dev_cluster import ROOT, DevCluster
 from tests.servers import holdfast, minio
 from tests.servers.openid_provider import OpenIdProvider
-from tests.servers.process import Servers, aws_client, until
+from tests.servers.process import Servers, aws_client, resend_if_dropped, until
 from tests.servers.takeover import MinioFolders, Successor
 
 REGION = "eu-1"
@@ -69,6 +69,7 @@ class Store(NamedTuple):
     url: str
     root: tuple[str, str]
     region: str = "us-east-1"
+    is_minio: bool = False
 
     def assume(self, token: str, **parameters: Any) -> Session | None:
         """Returns None if the server refuses. Like MinIO's SDKs, it sends the parameters in the URL."""
@@ -87,7 +88,8 @@ class Store(NamedTuple):
         return session.keys
 
     def client(self, keys: Any, service: str = "s3") -> Any:
-        return aws_client(service, self.url, keys, self.region)
+        client = aws_client(service, self.url, keys, self.region)
+        return resend_if_dropped(client) if self.is_minio else client
 
     def rights(self, keys: Any) -> set[str]:
         s3, where = self.client(keys), {"Bucket": "data", "Key": "a"}
@@ -133,7 +135,7 @@ class World:
         }
         old = minio.Minio(servers, region=REGION, **self.variables)
         self.node = start_node(servers, **self.variables)
-        self.minio = Store(servers, old.url, (minio.USER, minio.PASSWORD), REGION)
+        self.minio = Store(servers, old.url, (minio.USER, minio.PASSWORD), REGION, is_minio=True)
         self.holdfast = Store(servers, self.node.url, (holdfast.USER, holdfast.PASSWORD))
         printed = until("MinIO's role", lambda: re.search(r"arn:minio:\S+", servers.log(old.name)))
         self.role = printed[0]
@@ -502,7 +504,7 @@ def test_a_takeover_keeps_the_keys_that_people_created_at_minio(world):
     servers, idp = world.servers, world.idp
     folders = MinioFolders(servers, servers.dir / "takeover", 1, **world.variables)
     node, root = Successor(folders, **world.variables), (holdfast.USER, holdfast.PASSWORD)
-    old, new = Store(servers, folders.url, root), Store(servers, node.url, root)
+    old, new = Store(servers, folders.url, root, is_minio=True), Store(servers, node.url, root)
     role = world.role.replace(REGION, "")
     with folders:
         folders.mc("mb", "old/data")
