@@ -87,7 +87,9 @@ class RealWorkshop(Installation):
     def node_of(self, bay):
         return bay.node
 
-    name_bay = Installation.name_of
+    def name_bay(self, bay):
+        return self.name_of(bay) if self.nodes[1:] else bay.path
+
     now, sleep = staticmethod(time.time), staticmethod(time.sleep)
 
     def buy_disk(self, copy_of=None):
