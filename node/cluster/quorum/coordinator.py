@@ -526,7 +526,7 @@ class WriteCoordinator:
         """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out.
 
         The lookup may instead find that another writer has taken those drives, which aborts the attempt. If it decides
-        nothing, the votes of quiet nodes still can, and nobody has waited for those yet.
+        nothing, this waits until the deadline for the votes of slow nodes, which the commit did not wait for.
         """
         if not (attempt.has_drives_without_data or attempt.has_lost_uploaded_shards):
             return False
