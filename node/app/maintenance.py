@@ -57,6 +57,7 @@ from node.services.replication.backlog import ReplicationBacklogCounter
 from node.services.replication.collisions import CollisionGuard
 from node.services.replication.replicator import Replicator
 from node.services.replication.resync import ResyncJob
+from node.services.replication.version_sender import VersionSender
 
 _TOPOLOGY_LOCK = "cluster/shape"
 
@@ -170,8 +171,16 @@ class Maintenance:
         may_copy = ReplicationRoleAuthorizer(objects, engine.identity, clock).may_replicate
         targets = engine.remote_targets
         self.collisions = CollisionGuard(cluster, path.buckets, engine.remote_owners, targets.names)
+        versions = VersionSender(objects, clock)
         self.replicator = sender = Replicator(
-            objects, targets, core.guard, clock, closest_canned_acl, may_copy, self.collisions
+            objects,
+            versions,
+            targets,
+            core.guard,
+            clock,
+            closest_canned_acl,
+            may_copy,
+            self.collisions,
         )
         outbox, handle = event_outbox.REPLICATION, job("replication")
         self.replication = DeliveryJob(
@@ -182,7 +191,7 @@ class Maintenance:
         )
         self.replication_backlog = ReplicationBacklogCounter(documents, lister)
         self.migration = engine.migration.build_worker(
-            sender.copy_version_to, job("migration"), core.settings.drive_reserve
+            versions.copy_version_to, job("migration"), core.settings.drive_reserve
         )
         self.waiting = WaitingOperations(objects, engine.migration, self.migration)
 

@@ -33,6 +33,7 @@ DEFAULT_TARGET = "default"  # for an ARN that names no target
 REPLICA_HEADER = "x-holdfast-replica"  # carries the id and time of a replicated version
 LATE = " late"  # suffix of the version in an event: newer versions may have arrived first
 _ARRIVING = "replica"  # annotation with the content of REPLICA_HEADER, until the commit
+_IS_REPLICA = "is_replica"  # annotation of a replica that has destinations of its own
 _EXACT = " exact"
 _REMOTE_IDS = "replica_ids"  # annotation: the ids that destinations assigned to the version
 _BUCKET = re.compile(
@@ -236,7 +237,7 @@ def find_destinations(settings: Mapping[str, str], key: str, record: Record) -> 
 
 
 def destination_states(record: Record) -> dict[str, ReplicationState]:
-    """Returns the state by destination, or {} for a replica or a version that was never marked."""
+    """Returns the state by destination, or {} for a version that was never marked."""
     text = record.system.get(REPLICATION, "")
     if not text or text == ReplicationState.REPLICA:
         return {}
@@ -244,8 +245,17 @@ def destination_states(record: Record) -> dict[str, ReplicationState]:
     return {destination: ReplicationState(state) for destination, _, state in pairs}
 
 
+def is_replica(record: Record) -> bool:
+    """Returns whether the version came from another cluster."""
+    return (
+        record.system.get(REPLICATION) == ReplicationState.REPLICA or _IS_REPLICA in record.system
+    )
+
+
 def replication_status(record: Record) -> str:
     """Returns the value of x-amz-replication-status, or ""."""
+    if is_replica(record):
+        return ReplicationState.REPLICA.value
     found = destination_states(record).values()
     for state in (ReplicationState.FAILED, ReplicationState.PENDING, ReplicationState.COMPLETED):
         if state in found:
@@ -257,7 +267,8 @@ def with_destination_states(record: Record, changes: Mapping[str, ReplicationSta
     text = " ".join(
         f"{name}={state}" for name, state in (destination_states(record) | dict(changes)).items()
     )
-    return records.replace(record, system={**record.system, REPLICATION: text})
+    origin = {_IS_REPLICA: "1"} if is_replica(record) else {}
+    return records.replace(record, system={**record.system, **origin, REPLICATION: text})
 
 
 def version_ids_by_destination(record: Record) -> dict[str, str]:

@@ -48,10 +48,14 @@ _SUBJECT = "queue"
 
 @dataclass(frozen=True, slots=True)
 class DeliveryFailure:
-    """A failed delivery. `affects_target` means that the target is failing, not just this event."""
+    """A failed delivery. `affects_target` means that the target is failing, not just this event.
+
+    `is_final` means that no retry can succeed, so the event is dropped.
+    """
 
     text: str
     affects_target: bool
+    is_final: bool = False
 
 
 class EventSender(Protocol):
@@ -333,9 +337,9 @@ class DeliveryJob:
             self._record_event_outcome(state, event, "dropped")
             return None
         failure = await self._sender.deliver(event)
-        if failure is None:
+        if failure is None or failure.is_final:
             state.target_backoffs.pop(target, None)
-            self._record_event_outcome(state, event, "delivered")
+            self._record_event_outcome(state, event, "dropped" if failure else "delivered")
             if target in state.problems and not state.key_backoffs.get(target):
                 del state.problems[target]
                 self._report_failing_targets()

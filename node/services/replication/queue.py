@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field
 
 from node.base.errors import Unavailable
@@ -23,6 +24,8 @@ class ReplicationQueue:
     outbox: ReplicationOutbox
     scans: ResyncScanStore
     buckets_to_rescan: set[str] = field(default_factory=set)  # buckets with a failed outbox write
+    # The reasons of the failures that are not stored yet, by bucket and destination.
+    new_failures: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
 
     async def add(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
         """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
@@ -45,6 +48,10 @@ class ReplicationQueue:
             await self.add(bucket, key, record)
         except Unavailable:
             self.buckets_to_rescan.add(bucket)
+
+    def note_failure(self, bucket: str, destination: str, reason: str) -> None:
+        """Counts a version that has become FAILED, so that the status shows it before the next scan."""
+        self.new_failures.setdefault((bucket, destination), Counter())[reason] += 1
 
     async def start_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
         return await self.scans.start_scan(bucket, everything=True, deadline=deadline)

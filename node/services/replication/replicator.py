@@ -5,19 +5,13 @@ After a crash, another node repeats the delivery. A Holdfast destination recogni
 version once. Other servers may store it twice, and assign their own ids, which the record keeps for later changes.
 A late version is not sent to them after a newer one has arrived, because they would treat it as the newest.
 
-Data is sent with its MD5 and checksum, and counts as replicated only if the digests in the response match. Later
-metadata changes are sent without the data (node.base.model.replication_changes). A multipart object is sent in the same
-parts to preserve its ETag.
+Later metadata changes are sent without the data (node.base.model.replication_changes).
 """
 
 from __future__ import annotations
 
-import asyncio
-import re
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from typing import NamedTuple, Protocol
-from xml.sax.saxutils import escape
+from collections.abc import Callable
+from typing import Protocol
 
 from node.base.errors import CodedError, HoldfastError, TargetDown, TargetFailed
 from node.base.limits import REPLICATION_OPEN_S
@@ -25,8 +19,7 @@ from node.base.model.encryption import describe_original_encryption
 from node.base.model.grants import ACL
 from node.base.model.listings import ListRequest
 from node.base.model.notifications import NotificationEvent
-from node.base.model.object_lock_rules import ObjectLockState
-from node.base.model.objects import ObjectReader, Subresource
+from node.base.model.objects import Subresource
 from node.base.model.replication import (
     LATE,
     REPLICA_HEADER,
@@ -44,13 +37,11 @@ from node.base.model.replication_changes import (
     pending_changes,
 )
 from node.base.model.versions import sort_key_of, version_id_or_null
-from node.base.protocol.record import Part, Record, RecordKind
+from node.base.protocol.record import Record
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.interfaces import Clock
-from node.runtime.network.http_client import HttpResponse
 from node.services.events.event_delivery import DeliveryFailure
-from node.services.object_jobs.cold_transfer import iter_bytes
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import (
     AmbiguousRemoteError,
@@ -61,28 +52,17 @@ from node.services.remote_s3.client import (
 from node.services.remote_s3.object_metadata import (
     Canned,
     RemoteMetadataWriter,
-    build_checksum_headers,
-    build_put_headers,
-    without_expired_retention,
 )
 from node.services.replication.collisions import CollisionGuard
 from node.services.replication.late_deliveries import LateDeliveryCheck
-
-REPLICATION_PART_TRIES = 3
+from node.services.replication.version_sender import VersionSender, event_version_id
 
 # Error codes for a version that was deleted at the destination.
 _GONE = frozenset({"NoSuchKey", "NoSuchVersion", "MethodNotAllowed"})
-_BEGIN = (("uploads", ""),)
-_UPLOAD_ID = re.compile(rb"<UploadId>([^<]+)</UploadId>")
-_ETAG = re.compile(rb'<ETag>(?:&quot;|&#34;|")?([^<&"]+)')
-_MD5 = re.compile(r"[0-9a-f]{32}")
 
 
-class _RemoteVersion(NamedTuple):
-    """The ETag and the id of a version at the destination. Either may be empty."""
-
-    etag: str
-    version_id: str
+class _Undeliverable(Exception):
+    """No retry can deliver the version. The text gives the reason."""
 
 
 class ReplicationAuthorizer(Protocol):
@@ -99,6 +79,7 @@ class Replicator:
     def __init__(
         self,
         objects: ObjectStore,
+        sender: VersionSender,
         endpoints: RemoteTargets,
         guard: Guard,
         clock: Clock,
@@ -110,6 +91,7 @@ class Replicator:
         self.may_copy = may_copy
         self._collisions = collisions
         self._objects = objects
+        self._sender = sender
         self._endpoints = endpoints
         self._guard = guard
         self._clock = clock
@@ -124,7 +106,7 @@ class Replicator:
             return DeliveryFailure(str(error), affects_target=True)
         policy = BACKGROUND_CALLS["replicate"]
         try:
-            await self._guard.run_with_retries(
+            reason = await self._guard.run_with_retries(
                 "job",
                 "replicate",
                 policy,
@@ -142,23 +124,32 @@ class Replicator:
                 f"{event.bucket}/{event.key} to {event.target}: {error}", affects_target=False
             )
         self._failures.pop(event.target, None)
-        return None
+        return DeliveryFailure(reason, affects_target=False, is_final=True) if reason else None
 
     async def _replicate_and_classify_error(
         self, event: NotificationEvent, remote: RemoteBucket
-    ) -> None:
+    ) -> str:
+        """Returns why the version has become FAILED, or ""."""
         try:
             await self._replicate_version(event, remote)
+        except _Undeliverable as error:
+            await self._mark_failed(event, str(error))
+            return str(error)
         except AmbiguousRemoteError as error:
             # If the target itself is usable, only this key has to wait.
             await remote.check_connection()
             raise CodedError("InvalidRequest", str(error)) from None
+        return ""
 
     async def mark_undeliverable(self, event: NotificationEvent) -> None:
+        await self._mark_failed(event, "it could not be sent within three days")
+
+    async def _mark_failed(self, event: NotificationEvent, reason: str) -> None:
         failed = {event.target: ReplicationState.FAILED}
         await self._update_replication_status(
             event, lambda record: with_destination_states(record, failed)
         )
+        self._objects.replication.note_failure(event.bucket, event.target, reason)
 
     async def _update_replication_status(
         self, event: NotificationEvent, change: Callable[[Record], Record]
@@ -171,7 +162,7 @@ class Replicator:
         await self._objects.update_replication_metadata(
             event.bucket,
             event.key,
-            _event_version_id(event),
+            event_version_id(event),
             unless_completed,
             deadline=self._new_deadline(),
         )
@@ -181,7 +172,7 @@ class Replicator:
 
     async def _replicate_version(self, event: NotificationEvent, remote: RemoteBucket) -> None:
         record = await self._objects.find_version(
-            event.bucket, event.key, _event_version_id(event), deadline=self._new_deadline()
+            event.bucket, event.key, event_version_id(event), deadline=self._new_deadline()
         )
         if (
             record is None
@@ -192,11 +183,12 @@ class Replicator:
         is_admitted = await self._collisions.admit_delivery(
             event.bucket, event.target, deadline=self._new_deadline()
         )
-        if not is_admitted or not await self.may_copy(
+        if not is_admitted:
+            raise _Undeliverable("the remote bucket belongs to another account")
+        if not await self.may_copy(
             event.bucket, event.key, record, bucket, deadline=self._new_deadline()
         ):
-            await self.mark_undeliverable(event)
-            return
+            raise _Undeliverable("the role in the replication configuration may not copy it")
         changes = pending_changes(record)
         is_there = event.target in changes.behind
         remote_id = version_ids_by_destination(record).get(event.target, "")
@@ -205,8 +197,7 @@ class Replicator:
         else:
             has_place = not event.record.endswith(LATE) or not await self._has_newer_replica(event)
         if not has_place and not await remote.preserves_version_ids():
-            await self.mark_undeliverable(event)
-            return
+            raise _Undeliverable("it would hide or change a newer version at the target")
         subresources = changes.subresources
         late = LateDeliveryCheck(self._objects, event, remote, record)
         if not is_there:
@@ -214,7 +205,7 @@ class Replicator:
             replica = {REPLICA_HEADER: str(ReplicaOrigin(own_id, record.mtime_ns))}
             replica |= describe_original_encryption(record.system)
             async with late.followed_by(late.check_data):
-                sent = await self._send_version(event, remote, record, replica)
+                sent = await self._sender.send_version(event, remote, record, replica)
             if late.is_queued_again:
                 return
             remote_id = "" if sent.version_id == own_id else sent.version_id
@@ -239,8 +230,7 @@ class Replicator:
             if error.code not in _GONE:
                 raise
             # It was deleted at the destination, and must not block newer versions.
-            await self.mark_undeliverable(event)
-            return
+            raise _Undeliverable("it was deleted at the target") from None
         await self._update_replication_status(
             event, lambda now: mark_replicated_to(note_id(now), event.target, changes.count)
         )
@@ -258,73 +248,16 @@ class Replicator:
         elif Subresource.ACL in subresources and await remote.is_minio():
             subresources -= {Subresource.ACL}  # MinIO has no ACLs, and denies the request
         named = (("versionId", remote_id),) if remote_id else ()
-        protection = await self._get_object_lock_state(event, record)
+        protection = await self._sender.get_object_lock_state(event, record)
         await RemoteMetadataWriter(remote, event.key, named).put_subresources(
             record, protection, subresources, self._canned
         )
-
-    async def _get_object_lock_state(
-        self, event: NotificationEvent, record: Record
-    ) -> ObjectLockState:
-        protection = await self._objects.get_object_lock_state(
-            event.bucket, event.key, record, deadline=self._new_deadline()
-        )
-        return without_expired_retention(
-            protection, self._objects.cluster.trusted_clock.earliest_s()
-        )
-
-    async def copy_version_to(
-        self,
-        remote: RemoteBucket,
-        bucket: str,
-        key: str,
-        record: Record,
-        headers: Mapping[str, str] | None = None,
-    ) -> str:
-        """Copies a version to any bucket, ignoring the rules. Returns its ETag there, or "" for a delete marker.
-
-        The version keeps its id if possible. `headers` are added to the request that creates the object.
-        """
-        event = NotificationEvent(
-            "",
-            bucket,
-            key,
-            "",
-            self._objects.cluster.trusted_clock.latest_s(),
-            version_id_or_null(record),
-        )
-        replica = {REPLICA_HEADER: str(ReplicaOrigin(record.version_id, record.mtime_ns))}
-        given = {**(headers or {}), **(replica if record.version_id else {})}
-        sent = await self._send_version(event, remote, record, given)
-        return sent.etag
-
-    async def _send_version(
-        self,
-        event: NotificationEvent,
-        remote: RemoteBucket,
-        record: Record,
-        replica: Mapping[str, str],
-    ) -> _RemoteVersion:
-        if event.key.startswith("/") and await remote.is_minio():
-            raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
-        if record.kind == RecordKind.MARKER:
-            await remote.send_or_raise("DELETE", event.key, headers=replica)
-            return _RemoteVersion("", "")
-        protection = await self._get_object_lock_state(event, record)
-        headers = {**replica, **build_put_headers(record, protection)}
-        if "-" in record.etag:
-            return await self._send_multipart_upload(event, remote, record, headers)
-        # The ETag of a migrated object need not be its MD5.
-        md5 = record.parts[0].etag if record.parts else record.etag
-        response = await self._send_object_or_part(event, remote, md5, record.checksums, headers)
-        etag = response.headers.get("etag", "").strip('"')
-        return _RemoteVersion(etag, _response_version_id(response))
 
     async def _is_current_version(self, event: NotificationEvent) -> bool:
         current = await self._objects.find_version(
             event.bucket, event.key, "", deadline=self._new_deadline()
         )
-        return current is not None and version_id_or_null(current) == _event_version_id(event)
+        return current is not None and version_id_or_null(current) == event_version_id(event)
 
     async def _has_newer_replica(self, event: NotificationEvent) -> bool:
         if await self._is_current_version(event):
@@ -337,130 +270,10 @@ class Replicator:
                 deadline=self._new_deadline(),
             )
             for one in page.versions:  # the newest first
-                if one.key != event.key or one.version_id == _event_version_id(event):
+                if one.key != event.key or one.version_id == event_version_id(event):
                     return False
                 if has_arrived_at(one.record, event.target):
                     return True
             if not page.next_key:
                 return False
             after, after_version = page.next_key, page.next_version
-
-    async def _open_version(
-        self, event: NotificationEvent, part_number: int | None
-    ) -> ObjectReader:
-        return await self._objects.get(
-            event.bucket,
-            event.key,
-            version=_event_version_id(event),
-            part_number=part_number,
-            deadline=self._new_deadline(),
-        )
-
-    async def _send_object_or_part(
-        self,
-        event: NotificationEvent,
-        remote: RemoteBucket,
-        md5: str,
-        checksums: Mapping[str, str],
-        headers: Mapping[str, str],
-        query: tuple[tuple[str, str], ...] = (),
-        part_number: int | None = None,
-    ) -> HttpResponse:
-        headers = {**headers, **build_checksum_headers(md5, checksums)}
-        reading = await self._open_version(event, part_number)
-        try:
-            response = await remote.send_or_raise(
-                "PUT", event.key, query, headers, iter_bytes(reading), reading.end - reading.start
-            )
-        finally:
-            await reading.close()
-        _check_response_digests(response, md5, checksums)
-        return response
-
-    async def _send_multipart_upload(
-        self,
-        event: NotificationEvent,
-        remote: RemoteBucket,
-        record: Record,
-        headers: dict[str, str],
-    ) -> _RemoteVersion:
-        algorithm = next(iter(record.checksums), "")
-        if algorithm:
-            composite = "-" in record.checksums[algorithm]
-            kind = "COMPOSITE" if composite else "FULL_OBJECT"
-            summed = {"x-amz-checksum-algorithm": algorithm, "x-amz-checksum-type": kind}
-            try:
-                begun = await remote.send_or_raise("POST", event.key, _BEGIN, headers | summed)
-            except CodedError:  # not every target supports every algorithm
-                algorithm = ""
-        if not algorithm:
-            begun = await remote.send_or_raise("POST", event.key, _BEGIN, headers)
-        match = _UPLOAD_ID.search(begun.body)
-        if match is None:
-            raise TargetFailed("returned no upload id")
-        upload = (("uploadId", match[1].decode()),)
-        try:
-            parts = [
-                await self._send_part(event, remote, upload, number, part, algorithm)
-                for number, part in enumerate(record.parts, start=1)
-            ]
-            document = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
-            data = document.encode()
-            done = await remote.send_or_raise("POST", event.key, upload, body=data, size=len(data))
-        except BaseException:
-            with suppress(HoldfastError, TimeoutError):
-                async with asyncio.timeout(REPLICATION_OPEN_S):
-                    await remote.send_or_raise("DELETE", event.key, upload)
-            raise
-        etag = _ETAG.search(done.body)
-        return _RemoteVersion(etag[1].decode() if etag else "", _response_version_id(done))
-
-    async def _send_part(
-        self,
-        event: NotificationEvent,
-        remote: RemoteBucket,
-        upload: tuple[tuple[str, str], ...],
-        number: int,
-        part: Part,
-        algorithm: str,
-    ) -> str:
-        """Uploads one part and returns its element for CompleteMultipartUpload."""
-        checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
-        query = (("partNumber", str(number)), *upload)
-        for attempt in range(1, REPLICATION_PART_TRIES + 1):
-            try:
-                response = await self._send_object_or_part(
-                    event, remote, part.etag, checksums, {}, query, part.number
-                )
-                break
-            except TargetFailed:  # retry only this part
-                if attempt == REPLICATION_PART_TRIES:
-                    raise
-        etag = response.headers.get("etag", "")
-        elements = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
-        return (
-            f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{elements}</Part>"
-        )
-
-
-def _check_response_digests(response: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:
-    """Raises CodedError if the response has digests of other data: not every server checks those of the request."""
-    etag = response.headers.get("etag", "").strip('"')
-    encryption = response.headers.get("x-amz-server-side-encryption", "AES256")
-    is_md5 = encryption == "AES256" and _MD5.fullmatch(etag)  # under SSE-KMS the ETag is opaque
-    differs = any(
-        response.headers.get(f"x-amz-checksum-{algorithm.lower()}", value) != value
-        for algorithm, value in checksums.items()
-    )
-    if differs or (is_md5 and etag != md5):
-        raise CodedError("BadDigest", "acknowledged data that differs from the upload")
-
-
-def _response_version_id(response: HttpResponse) -> str:
-    """A "null" id names whichever version was written last while versioning was off."""
-    version_id = response.headers.get("x-amz-version-id", "")
-    return "" if version_id == "null" else version_id
-
-
-def _event_version_id(event: NotificationEvent) -> str:
-    return event.record.removesuffix(LATE)
