@@ -106,8 +106,8 @@ class VersionSender:
         if event.key.startswith("/") and await remote.is_minio():
             raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
         if record.kind == RecordKind.MARKER:
-            await remote.send_or_raise("DELETE", event.key, headers=replica)
-            return RemoteVersion("", "")
+            response = await remote.send_or_raise("DELETE", event.key, headers=replica)
+            return RemoteVersion("", _response_version_id(response))
         protection = await self.get_object_lock_state(event, record)
         headers = {**replica, **build_put_headers(record, protection)}
         if "-" in record.etag:
