@@ -30,6 +30,7 @@ _AUTOMATIC = (
     *_MARKERS,
     _SESSIONS,
     "cold/sweep",
+    "cold/uploads/",
     "config/iam/uses",
     "config/repair.json",
     "inventory/",
@@ -50,6 +51,7 @@ _EFFECTS = {
     "replication/events/": _RESYNC,
     "replication/owners/": "The remote bucket goes to an account that has a rule for it, or to the next one. "
     "To prevent that, set HOLDFAST_REMOTE_BUCKET_OWNERS first",
+    "replication/reports/": "Then run `holdfast replication verify` for that bucket",
     "replication/walks/": _RESYNC,
 }
 

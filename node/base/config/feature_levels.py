@@ -28,5 +28,7 @@ SCALE = 6  # the identity log, read events, lifecycle rules without days
 LAYOUT = 7  # the stored layout: format.json version 4
 SIGN_ON = 7  # OpenID users, tags of providers: format 5 of the stored directory
 STUBS = 8  # records that move to another erasure set before their data
+RANGE_COMPARISON = 8  # any node compares a key range with a replication target
 PLACEHOLDERS = 8  # records of migrating versions whose data is still at the source
+LARGE_COLD = 8  # objects above 5 GiB in cold storage
 NEWEST = 8
