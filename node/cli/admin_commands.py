@@ -84,7 +84,7 @@ def register_commands(app: typer.Typer) -> None:
         ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),
         (
             "replication",
-            "Monitor and resync bucket replication to remote targets.",
+            "Copy buckets to remote targets, and check the copies.",
             replication.COMMANDS,
         ),
         (

@@ -25,7 +25,12 @@ from node.cli.client import RequestFailed
 from node.cli.terminal_output import make_plain_console, print_line
 from node.services.backup import encryption
 from node.services.backup.contents import Backup, InvalidBackup, check_restorable
-from node.services.backup.plan import RestorePlan, describe_unfinished_migrations, plan_restore
+from node.services.backup.plan import (
+    RestorePlan,
+    describe_buckets_without_copy,
+    describe_unfinished_migrations,
+    plan_restore,
+)
 
 _MAX_CONFLICTS_SHOWN = 20
 File = Annotated[Path, typer.Argument(help="The backup file.")]
@@ -38,7 +43,8 @@ PassphraseFile = Annotated[
 def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = None) -> None:
     """Save the identities, master keys and bucket settings of all accounts to an encrypted file. Requires root.
 
-    The file contains no objects. It replaces only an earlier backup of the same cluster, and only when it is complete.
+    The file contains no objects, so the command names the buckets that are not replicated elsewhere. It replaces only
+    an earlier backup of the same cluster, and only when it is complete.
     """
     check_backup_path(file)
     passphrase = read_passphrase(passphrase_file, is_new=True)
@@ -52,6 +58,11 @@ def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = N
     write_backup_file(file, data, cluster_id)
     print_line(f"saved to {file}: {_format_counts(backup)}")
     _print_warnings(describe_unfinished_migrations(backup))
+    _warn_of_buckets_without_copy(
+        backup,
+        "the file has no objects, and these buckets have no complete copy elsewhere",
+        "To copy them, run `holdfast replication add BUCKET... --to TARGET`.",
+    )
 
 
 def restore_backup(
@@ -91,6 +102,11 @@ def restore_backup(
         print_line(f"{'would restore' if dry_run else 'restored'}: {_format_counts(plan)}")
     else:
         print_line("nothing is left to restore")
+    _warn_of_buckets_without_copy(
+        backup,
+        "buckets are restored empty, and these had no complete copy elsewhere",
+        "Their objects return only as far as you have another copy.",
+    )
 
 
 def _fetch_backup(api: AdminApi) -> Backup:
@@ -104,6 +120,7 @@ def _fetch_backup(api: AdminApi) -> Backup:
         buckets=[each for page in bucket_pages for each in page.buckets],
         remote_claims=[each for page in bucket_pages for each in page.remote_claims],
         node_settings=pages[0].node_settings,
+        own_targets=pages[0].own_targets,
     )
 
 
@@ -139,6 +156,13 @@ def _format_counts(contents: Backup | RestorePlan) -> str:
     counts = sorted(Counter(record.kind for record in contents.identities).items())
     counts.append(("buckets", len(contents.buckets)))
     return ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts)
+
+
+def _warn_of_buckets_without_copy(backup: Backup, heading: str, advice: str) -> None:
+    if lines := describe_buckets_without_copy(backup):
+        _print_warnings([f"{heading}:"])
+        for line in (*lines, advice):
+            print_line(f"  {line}", err=True)
 
 
 def _print_warnings(warnings: list[str]) -> None:

@@ -138,6 +138,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "jobs pause": ("holdfast jobs pause scrub",),
     "jobs resume": ("holdfast jobs resume scrub",),
     "jobs share": ("holdfast jobs share rebuild 60",),
+    "replication add": (
+        "holdfast replication add photos docs --to backup",
+        "holdfast replication add photos --to backup/photos-copy --yes",
+    ),
+    "replication remove": ("holdfast replication remove photos --to backup",),
     "replication status": ("holdfast replication status photos",),
     "replication resync": ("holdfast replication resync photos",),
     "migrate plan": ("holdfast migrate plan minio", "holdfast migrate plan minio photos docs"),

@@ -49,7 +49,8 @@ def adopt_node(
     names = [bucket.name for bucket in old.fetch_all(responses.Bucket, "buckets")]
     if "acl" not in split_accept_loss_options(accept_loss):
         _refuse_object_acls(BucketClient(old.config), names)
-    start_buckets(api, source, names, accept_loss, paused=True, keep_owner=True)
+    pairs = [(name, "") for name in names]
+    start_buckets(api, source, pairs, accept_loss, paused=True, keep_owner=True)
 
 
 def _refuse_object_acls(source: BucketClient, buckets: list[str]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -10,6 +11,7 @@ import typer
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, print_json, quote_path_segment
 from node.cli.client import RequestFailed, decode_response
+from node.cli.migrate_restore import find_remote_copies
 from node.cli.terminal_output import make_plain_console, print_line
 
 Source = Annotated[
@@ -84,48 +86,33 @@ def start_migration(
     Objects that have not been copied yet are read from the source. All buckets are checked first. Nothing starts
     if a check fails, or if a setting cannot be copied and neither --accept-loss nor --accept covers that setting.
     """
-    names = _select_source_buckets(api, source, buckets)
-    if into and len(names) != 1:
-        raise typer.BadParameter("--into requires exactly one bucket")
     if objects_only and not buckets and not into:
-        names = _select_common_buckets(api, source, names)
+        pairs = find_remote_copies(
+            api, source, partial(_fetch_plan, api, source, objects_only=True)
+        )
+    else:
+        pairs = [(name, into) for name in _select_source_buckets(api, source, buckets)]
+        if into and len(pairs) != 1:
+            raise typer.BadParameter("--into requires exactly one bucket")
     start_buckets(
-        api,
-        source,
-        names,
-        accept_loss,
-        into=into,
-        accept=accept,
-        paused=paused,
-        objects_only=objects_only,
+        api, source, pairs, accept_loss, accept=accept, paused=paused, objects_only=objects_only
     )
-
-
-def _select_common_buckets(api: AdminApi, source: str, names: list[str]) -> list[str]:
-    here = {bucket.name for bucket in api.fetch_all(responses.Bucket, "buckets")}
-    for name in sorted(here.symmetric_difference(names)):
-        side = source if name in here else "this cluster"
-        print_line(f"warning: {name} is not copied, because {side} has no such bucket", err=True)
-    if here.isdisjoint(names):
-        raise RequestFailed(f"nothing was started: no bucket of {source} exists in this cluster")
-    return sorted(here.intersection(names))
 
 
 def start_buckets(
     api: AdminApi,
     source: str,
-    names: list[str],
+    pairs: list[tuple[str, str]],
     accept_loss: list[str] | None,
     *,
-    into: str = "",
     accept: bool = False,
     paused: bool = False,
     keep_owner: bool = False,
     objects_only: bool = False,
 ) -> None:
-    """Starts a migration of each bucket, or of none if a check fails."""
+    """Starts a migration of each bucket, or of none if a check fails. A pair is its name there and here ("": same)."""
     mode = {"keep_owner": keep_owner, "objects_only": objects_only}
-    sent = [_fetch_plan(api, source, name, into, **mode) for name in names]
+    sent = [_fetch_plan(api, source, name, into, **mode) for name, into in pairs]
     plans = decode_response(list[responses.MigrationPlan], sent)
     _print_plans(plans)
     accepted = split_accept_loss_options(accept_loss)
@@ -138,7 +125,7 @@ def start_buckets(
     if refused:
         options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
         raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
-    for name in names:
+    for name, into in pairs:
         body = {"target": source, "bucket": name, "into": into, **mode}
         consent = {"accept": accept, "accept_losses": accepted}
         begun = api.fetch(

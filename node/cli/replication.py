@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from node.base.model.quantities import format_duration
-from node.cli import responses
+from node.cli import replication_add, responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import decode_response
 from node.cli.terminal_output import make_plain_console, make_text
@@ -97,4 +97,7 @@ def _print_status(response: object, as_json: bool) -> None:
         )
 
 
-COMMANDS: dict[str, Command] = {"status": _show_status, "resync": _start_resync}
+COMMANDS: dict[str, Command] = replication_add.COMMANDS | {
+    "status": _show_status,
+    "resync": _start_resync,
+}

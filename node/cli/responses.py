@@ -74,6 +74,17 @@ class Bucket(Struct, frozen=True, kw_only=True):
     public: bool | None = None
 
 
+class BucketCopies(Struct, frozen=True, kw_only=True):
+    name: str
+    destinations: tuple[str, ...] = ()
+    gap: str = ""
+
+
+class BucketCopiesList(Struct, frozen=True, kw_only=True):
+    buckets: tuple[BucketCopies, ...] = ()
+    next_after: str | None = None
+
+
 class ClockStatus(Struct, frozen=True, kw_only=True):
     trusted_s: float
     system_s: float
@@ -609,6 +620,20 @@ class RecentRequests(Struct, frozen=True, kw_only=True):
     node: str
     requests: tuple[TracedRequest, ...]
     next_after: int
+
+
+class RemovedReplication(Struct, frozen=True, kw_only=True):
+    destinations: tuple[str, ...] = ()
+
+
+class ReplicationSetup(Struct, frozen=True, kw_only=True):
+    bucket: str
+    destination: str
+    changes: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    refusals: tuple[str, ...] = ()
+    missing_actions: tuple[str, ...] = ()
+    policy_actions: tuple[str, ...] = ()
 
 
 class DestinationBacklog(Struct, frozen=True, kw_only=True):

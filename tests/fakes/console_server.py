@@ -304,6 +304,15 @@ class FakeClusterView:
         there = models.DestinationBacklog(name="default/there", waiting=3, oldest_s=60.0)
         return models.ReplicationStatus(bucket=bucket, destinations=(there,))
 
+    def list_own_targets(self) -> list[str]:
+        return ["own"]
+
+    async def prepare_destination(
+        self, info: Any, destination: str, *, merge: bool, dry_run: bool, deadline: float
+    ) -> models.ReplicationSetup:
+        self.asked.append((info.name, destination))
+        return models.ReplicationSetup(bucket=info.name, destination=destination)
+
     def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
         if after is None:
             return tuple(self.held.values())[: limits.ADMIN_PAGE]

@@ -41,6 +41,7 @@ from node.api.admin.models import (
     RecentRequests,
     RedundancyScan,
     RepairStatus,
+    ReplicationSetup,
     ReplicationStatus,
     ScrubStatus,
     SupportBundle,
@@ -146,6 +147,7 @@ class ClusterAdmin:
 
     view: ClusterView
     replication: ReplicationView
+    replication_targets: ReplicationTargetControl
     inviter: NodeInviter
     repair: RepairControl
     jobs: JobControl
@@ -187,6 +189,16 @@ class ClusterView(Protocol):
 class ReplicationView(Protocol):
     async def replication_status(self, bucket: str, *, deadline: float) -> ReplicationStatus:
         """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
+
+
+class ReplicationTargetControl(Protocol):
+    def list_own_targets(self) -> list[str]:
+        """Returns the names of the remote targets whose address is this store's."""
+
+    async def prepare_destination(
+        self, info: BucketInfo, destination: str, *, merge: bool, dry_run: bool, deadline: float
+    ) -> ReplicationSetup:
+        """Checks and prepares TARGET/BUCKET for the bucket's replicas. Raises ClientError if it is not available."""
 
 
 class RepairControl(Protocol):

@@ -77,6 +77,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
         return "archive"
     if path.startswith("/admin/v1/layout/"):
         return "layout"
+    if path.startswith("/admin/v1/replication/") and path.endswith("/add") and method == "POST":
+        return "replication_setup"
     if path == "/admin/v1/alerts/test":
         return "alert_test"
     if path == "/admin/v1/openapi.json":

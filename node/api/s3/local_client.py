@@ -166,6 +166,14 @@ class LocalS3Client:
         info = await request.load_bucket_info()
         await request.store.check_master_key_usable(info, master_key_name(key_id))
 
+    async def authorize(
+        self, scope: Scope, caller: Caller, operation: str, bucket: str, *, deadline: float
+    ) -> Request:
+        """Authorizes a bucket operation without running it, and returns the request for further checks."""
+        request = self._build_request(operation, scope, caller, bucket, deadline=deadline)
+        await authorize_operation(request, _OPERATIONS[operation])
+        return request
+
     async def run_operation(
         self,
         scope: Scope,

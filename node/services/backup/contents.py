@@ -41,6 +41,8 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     # Added within format 2: a release that ignores them lets every account use every remote bucket anyway.
     remote_claims: list[RemoteClaim] = []
     node_settings: list[str] = []  # see `describe_node_settings`
+    # The remote targets that lead back to this store. Added within format 2, because only a warning depends on them.
+    own_targets: list[str] = []
     next_cursor: str = ""  # of a page that is not the last
 
 

@@ -11,12 +11,19 @@ import msgspec
 from iam.backup_records import IdentityRecord, is_restored, list_access_key_ids, sort_records
 from node.base.limits import KIB
 from node.base.model.buckets import MIGRATION, RESTORING
+from node.base.model.copy_coverage import CopyGap, find_copy_gap
 from node.base.model.remote_buckets import RemoteClaim
 from node.services.backup.contents import Backup, BucketRecord
 
 # For each request of a restore.
 PAGE_IDENTITIES, PAGE_BUCKETS, PAGE_BYTES = 250, 32, 256 * KIB
 _T = TypeVar("_T")
+_BUCKETS_NAMED = 10
+_GAPS = {
+    CopyGap.NO_RULE: "not replicated",
+    CopyGap.SAME_STORE: "replicated only within the same store",
+    CopyGap.PARTIAL: "replicated only in part, because the rules leave out some objects",
+}
 
 
 @dataclass
@@ -61,6 +68,22 @@ def describe_unfinished_migrations(backup: Backup) -> list[str]:
         for each in backup.buckets
         if MIGRATION in each.settings
     ]
+
+
+def describe_buckets_without_copy(backup: Backup) -> list[str]:
+    """Returns a line for each reason why a restore would not return all objects. Each names only a few buckets."""
+    by_gap: dict[CopyGap | None, list[str]] = {}
+    for bucket in backup.buckets:
+        by_gap.setdefault(find_copy_gap(bucket.settings, backup.own_targets), []).append(
+            bucket.name
+        )
+    lines = []
+    for gap, reason in _GAPS.items():
+        if names := by_gap.get(gap):
+            more = len(names) - _BUCKETS_NAMED
+            rest = f" and {more:,} more" if more > 0 else ""
+            lines.append(f"{reason}: {', '.join(names[:_BUCKETS_NAMED])}{rest}")
+    return lines
 
 
 def _plan_identities(plan: RestorePlan, backup: Backup, cluster: Backup) -> None:

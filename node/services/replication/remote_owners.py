@@ -79,6 +79,13 @@ class RemoteBucketOwners:
                     if result:
                         raise result if isinstance(result, BaseException) else make_refusal(name)
 
+    async def check_destination(self, owner: str, destination: str, *, deadline: float) -> None:
+        """Raises AccessDenied if the owner could not claim the destination. Stores nothing."""
+        if await self._check(
+            owner, destination, None, deadline, if_allowed=False, if_refused=False
+        ):
+            raise make_refusal(destination)
+
     async def check_stored_rule(
         self, owner: str, destination: str, uses: RemoteUses | None = None, *, deadline: float
     ) -> str:

@@ -150,3 +150,11 @@ from node.api.admin.models.repair import (
     UnreadableObjects,
 )
 from node.api.admin.models.replication import DestinationBacklog, ReplicationStatus, ResyncProgress
+from node.api.admin.models.replication_setup import (
+    AddReplicationRequest,
+    BucketCopies,
+    BucketCopiesList,
+    RemovedReplication,
+    RemoveReplicationRequest,
+    ReplicationSetup,
+)

@@ -45,7 +45,10 @@ def add_backup_routes(router: APIRouter, services: RouteServices, access: Access
         deadline = get_request_deadline(request)
         records, cursor = await services.identity.backup.export_page(cursor, deadline=deadline)
         needed = describe_node_settings(services.settings)
-        return encrypt(Backup(identities=records, node_settings=needed, next_cursor=cursor))
+        own = services.admin.replication_targets.list_own_targets()
+        return encrypt(
+            Backup(identities=records, node_settings=needed, own_targets=own, next_cursor=cursor)
+        )
 
     @router.post("/backup/buckets", dependencies=may_create)
     async def back_up_buckets(request: Request, cursor: str = "") -> BackupPage:

@@ -31,7 +31,7 @@ async def put_replication(request: Request) -> Reply:
                 f"There is no replication target {target} in HOLDFAST_REPLICATION_TARGETS: write the "
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
-    role = await _authorize_pass_role(request, xml_schema.first_child_text(document, "Role"))
+    role = await authorize_pass_role(request, xml_schema.first_child_text(document, "Role"))
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     REPLICATION.check_conflicts(info.settings)  # before the claim, which is permanent
     await request.store.remote_owners.claim_destinations(
@@ -44,7 +44,7 @@ async def put_replication(request: Request) -> Reply:
     return reply
 
 
-async def _authorize_pass_role(request: Request, arn: str) -> str:
+async def authorize_pass_role(request: Request, arn: str) -> str:
     """Checks iam:PassRole and returns the role's id.
 
     Returns "" if the role does not exist. Everything is then replicated, so the caller must be allowed to create

@@ -58,6 +58,7 @@ BODIES: dict[str, Any] = {
     "/migrations/plan": {"target": "old", "bucket": "photos"},
     "/migrations/{bucket}/pause": {"paused": True},
     "/migrations/{bucket}/finish": {"force": True},
+    "/replication/{bucket}/add": {"target": "old"},
     "/buckets/{bucket}/quota": {"size_bytes": 1, "objects": 1},
     "/api/buckets": {"name": "photos-2"},
     "/api/buckets/{bucket}/links": {"key": "a"},
