@@ -118,6 +118,7 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
     order: str
     time_s: float
     record: str
+    size_bytes: int = 0  # that replication will upload; only a hint, which 0.3.0 ignores and drops
 
     @property
     def deduplication_key(self) -> tuple[str, str, str, str]:

@@ -34,9 +34,18 @@ class ReplicationQueue:
         now_s, count = self.cluster.trusted_clock.latest_s(), pending_changes(record).count
         order = oldest_first_sort_key(record) + (f"+{count:08}" if count else "")
         version = version_id_or_null(record) + (LATE if late else "")
+        sizes = dict.fromkeys(pending_changes(record).behind, 0)  # these already have the data
         await self.outbox.add(
             tuple(
-                NotificationEvent(destination, bucket, key, order, now_s, version)
+                NotificationEvent(
+                    destination,
+                    bucket,
+                    key,
+                    order,
+                    now_s,
+                    version,
+                    sizes.get(destination, record.size),
+                )
                 for destination, state in destination_states(record).items()
                 if state is ReplicationState.PENDING
             )
