@@ -83,7 +83,7 @@ _JOBS = (
     JobSpec("lifecycle", 3.0, DAY_S, share=20,
             operations=(Operation.EXPIRATION, Operation.TRANSITION), description="Applies lifecycle rules."),
     JobSpec("cold-storage", 3.0, DAY_S, share=10, unit="objects", label="cold",
-            operations=_UPKEEP, description="Restores and cleans up cold data."),
+            operations=_UPKEEP, description="Uploads large objects, and restores and cleans up cold data."),
     JobSpec("scan", 1.0, 120.0, share=10, label="census",
             operations=_UPKEEP, description="Counts the shards of objects.", waits_for_drives=True),
     JobSpec("inventory", 3.0, DAY_S, priority=Priority.LOW, share=10,
