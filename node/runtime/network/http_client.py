@@ -23,6 +23,7 @@ _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload
 _CONNECTIONS = 32  # to each server, so that one that hangs cannot take those of the others
 # Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
 _UNCOMPRESSED = {"accept-encoding": "identity"}
+_UPLOAD_HEADERS = {"user-agent": "Holdfast", **_UNCOMPRESSED}  # some firewalls demand an agent
 _DRAIN_BYTES, _DRAIN_S = 64 * 1024, 0.1  # spent on an unwanted body, to keep its connection
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
@@ -46,21 +47,25 @@ class HttpClient:
         self._pools: dict[str | None, httpx.AsyncClient] = {}
         # Only httpx follows the proxy variables.
         uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
-        self._downloads = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
+        self._fast = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
 
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], body: _Body, *, max_bytes: int
     ) -> HttpResponse:
         """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
 
-        Errors from `body` propagate. A GET or HEAD with `accept-encoding: identity` uses the faster client.
+        Errors from `body` propagate. The faster client takes a PUT or DELETE, which must have a content-length if it
+        has a body, and a GET or HEAD with `accept-encoding: identity`.
         """
         is_download = headers.get("accept-encoding") == "identity"
-        if self._downloads and is_download and method in ("GET", "HEAD"):
-            try:
-                return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
-            except OSError as error:
-                raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+        try:
+            if self._fast and is_download and method in ("GET", "HEAD"):
+                return HttpResponse(*await self._fast.send(method, url, headers, max_bytes))
+            if self._fast and method in ("PUT", "DELETE"):
+                headers = {**_UPLOAD_HEADERS, **headers}
+                return HttpResponse(*await self._fast.upload(method, url, headers, body, max_bytes))
+        except OSError as error:
+            raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
         origin = "/".join(url.split("/", 3)[:3])
         async with self._open(origin, method, url, headers, body) as response:
             found = await _read_body(response, max_bytes)

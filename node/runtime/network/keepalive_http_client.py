@@ -1,23 +1,30 @@
-"""A minimal HTTP/1.1 client for GET and HEAD, with keep-alive connections.
+"""A minimal HTTP/1.1 client for the downloads and uploads of objects, with keep-alive connections.
 
-A migration sends one request for each object, and httpx spends several times as much CPU on that request as the
-cluster spends on storing a small object. Everything else, including any request through a proxy, stays with httpx.
+Migration and replication send one request for each object, and httpx spends several times as much CPU on that request
+as the cluster spends on storing a small object. Everything else, and any request through a proxy, stays with httpx.
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
 import ssl
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Any
 from urllib.parse import urlsplit
 
 import httptools
 
 from node.base.errors import Unavailable
 
-_CONNECT_S, _RESPONSE_S = 10.0, 300.0
-_CONNECTIONS = 32  # to each server
-_HEAD_BYTES = 256 * 1024
+_CONNECT_S, _WRITE_S, _RESPONSE_S = 10.0, 30.0, 300.0
+_CONNECTIONS = 32  # to each server, for downloads
+_UPLOAD_CONNECTIONS = 1024
+# An upload is never repeated, so it avoids a connection that the server may be closing. Many do after 5 s.
+_UPLOAD_IDLE_S = 4.0
+_HEAD_BYTES = _WRITE_BYTES = 256 * 1024
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 Response = tuple[int, dict[str, str], bytes]  # status, headers by their lower-case names, body
 
@@ -90,9 +97,11 @@ class _ResponseParser:
         if not self.done.done():
             self.done.set_exception(error)
 
-    def break_reference_cycle(self) -> None:
+    def close(self) -> None:
         """Breaks the cycle with the parser, which would keep the body in memory until the next collection."""
         del self._parser
+        if self.done.done() and not self.done.cancelled():
+            self.done.exception()  # asyncio would log one that an earlier error has superseded
 
 
 class _Connection(asyncio.Protocol):
@@ -100,6 +109,7 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.exchange: _ResponseParser | None = None
+        self._writable: asyncio.Future[None] | None = None  # only while the send buffer is full
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]
@@ -114,6 +124,39 @@ class _Connection(asyncio.Protocol):
         if self.exchange is not None:
             self.exchange.on_connection_closed(exc)
 
+    def pause_writing(self) -> None:
+        self._writable = asyncio.get_running_loop().create_future()
+
+    def resume_writing(self) -> None:
+        if self._writable is not None:
+            self._writable.set_result(None)
+            self._writable = None
+
+    async def write_request(self, head: bytes, body: AsyncIterator[bytes], size: int) -> bool:
+        """Returns False if a response or a closed connection has ended the request before its last byte."""
+        assert self.exchange is not None
+        done = self.exchange.done
+        async for chunk in body:
+            if len(chunk) > size:
+                raise Unavailable("cannot be sent a body that is longer than announced")
+            for at in range(0, len(chunk), _WRITE_BYTES):
+                if self._writable is not None:
+                    either: list[asyncio.Future[Any]] = [self._writable, done]
+                    async with asyncio.timeout(_WRITE_S):
+                        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+                if done.done() or self.transport.is_closing():
+                    return False
+                self.transport.write(head + chunk[at : at + _WRITE_BYTES])
+                head = b""
+            size -= len(chunk)
+        if size:
+            raise Unavailable("cannot be sent a body that is shorter than announced")
+        if head:
+            if self.transport.is_closing():
+                return False
+            self.transport.write(head)
+        return True
+
 
 class _ConnectionPool:
     """The connections to one address."""
@@ -125,6 +168,15 @@ class _ConnectionPool:
         self._host, self._port = address.hostname or "", address.port or (443 if self._tls else 80)
         self._permits = asyncio.Semaphore(_CONNECTIONS)
         self._idle: list[_Connection] = []
+        self._upload_permits = asyncio.Semaphore(_UPLOAD_CONNECTIONS)
+        self._idle_uploads: deque[tuple[float, _Connection]] = deque()  # with their expiry times
+
+    async def _connect(self) -> _Connection:
+        async with asyncio.timeout(_CONNECT_S):
+            _, connection = await asyncio.get_running_loop().create_connection(
+                _Connection, self._host, self._port, ssl=self._tls
+            )
+        return connection
 
     async def send(self, request: bytes, has_body: bool, max_bytes: int) -> Response:
         async with self._permits:
@@ -136,10 +188,7 @@ class _ConnectionPool:
                     # The server may have closed an idle connection. GET and HEAD are safe to repeat.
                     if exchange.received:
                         raise
-            async with asyncio.timeout(_CONNECT_S):
-                _, connection = await asyncio.get_running_loop().create_connection(
-                    _Connection, self._host, self._port, ssl=self._tls
-                )
+            connection = await self._connect()
             return await self._round_trip(connection, _ResponseParser(has_body, max_bytes), request)
 
     async def _round_trip(
@@ -153,15 +202,54 @@ class _ConnectionPool:
             return await exchange.done
         finally:
             connection.exchange = None
-            exchange.break_reference_cycle()
+            exchange.close()
             if exchange.keeps_connection:
                 self._idle.append(connection)
             else:
                 connection.transport.abort()
 
+    async def upload(
+        self, head: bytes, body: AsyncIterator[bytes], size: int, max_bytes: int
+    ) -> Response:
+        async with self._upload_permits:
+            connection = self._take_idle_upload_connection() or await self._connect()
+            connection.exchange = exchange = _ResponseParser(True, max_bytes)
+            is_complete = False
+            try:
+                if connection.transport.is_closing():
+                    raise ConnectionResetError()
+                is_complete = await connection.write_request(head, body, size)
+                async with asyncio.timeout(_RESPONSE_S):
+                    response = await exchange.done
+                if not is_complete and response[0] < 300:
+                    raise Unavailable("acknowledged an upload before its end")
+                return response
+            finally:
+                connection.exchange = None
+                exchange.close()
+                if is_complete and exchange.keeps_connection:
+                    expiry = asyncio.get_running_loop().time() + _UPLOAD_IDLE_S
+                    self._idle_uploads.append((expiry, connection))
+                else:
+                    connection.transport.abort()
+
+    def _take_idle_upload_connection(self) -> _Connection | None:
+        idle, now = self._idle_uploads, asyncio.get_running_loop().time()
+        while idle and idle[0][0] <= now:
+            idle.popleft()[1].transport.abort()
+        while idle:
+            _, connection = idle.pop()
+            if not connection.transport.is_closing():
+                return connection
+        return None
+
+
+async def _iter_once(data: bytes) -> AsyncIterator[bytes]:
+    yield data
+
 
 class KeepAliveHttpClient:
-    """Sends HTTP GET and HEAD requests over pooled connections. `trust` returns the context for TLS."""
+    """Sends HTTP requests over pooled connections. `trust` returns the context for TLS."""
 
     def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:
         self._trust = trust
@@ -170,10 +258,33 @@ class KeepAliveHttpClient:
     async def send(
         self, method: str, url: str, headers: Mapping[str, str], max_bytes: int
     ) -> Response:
-        """Raises OSError if no complete response arrives, and Unavailable for one that is invalid or too large.
+        """Sends a GET or HEAD. Raises OSError without a complete response, Unavailable if it is invalid or too large.
 
         The URL is sent as it is, so it must be percent-encoded already.
         """
+        server, request = self._build_request(method, url, headers)
+        async with asyncio.timeout(_RESPONSE_S):
+            return await server.send(request, method != "HEAD", max_bytes)
+
+    async def upload(
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: bytes | AsyncIterator[bytes],
+        max_bytes: int,
+    ) -> Response:
+        """Like `send`, for a request that must not be repeated. A body needs the header content-length.
+
+        Only inactivity is limited in time. An error response ends the upload, and errors from `body` propagate.
+        """
+        server, head = self._build_request(method, url, headers)
+        chunks = _iter_once(body) if isinstance(body, bytes) else body
+        return await server.upload(head, chunks, int(headers.get("content-length", 0)), max_bytes)
+
+    def _build_request(
+        self, method: str, url: str, headers: Mapping[str, str]
+    ) -> tuple[_ConnectionPool, bytes]:
         scheme, _, rest = url.partition("://")
         host, _, target = rest.partition("/")
         origin = f"{scheme}://{host}"
@@ -184,8 +295,6 @@ class KeepAliveHttpClient:
                 raise Unavailable("has an invalid address") from None
         lines = [f"{method} /{target} HTTP/1.1"]
         lines += [f"{n}: {text}" for n, text in {"host": server.host_header, **headers}.items()]
-        if not "".join(lines).isprintable():
+        if _CONTROL_CHARACTER.search("".join(lines)):
             raise Unavailable("cannot be sent a header with control characters")
-        request = ("\r\n".join(lines) + "\r\n\r\n").encode()
-        async with asyncio.timeout(_RESPONSE_S):
-            return await server.send(request, method != "HEAD", max_bytes)
+        return server, ("\r\n".join(lines) + "\r\n\r\n").encode()
