@@ -54,6 +54,8 @@ from node.services.repair.tombstones.collector import TombstoneCollector
 from node.services.repair.unreadable import UnreadableFinder
 from node.services.repair.usage_recount import UsageRecounter
 from node.services.replication.backlog import ReplicationBacklogCounter
+from node.services.replication.bandwidth import BandwidthLimiter
+from node.services.replication.cluster_sender import ClusterSender
 from node.services.replication.collisions import CollisionGuard
 from node.services.replication.replicator import Replicator
 from node.services.replication.resync import ResyncJob
@@ -171,8 +173,10 @@ class Maintenance:
         may_copy = ReplicationRoleAuthorizer(objects, engine.identity, clock).may_replicate
         targets = engine.remote_targets
         self.collisions = CollisionGuard(cluster, path.buckets, engine.remote_owners, targets.names)
-        versions = VersionSender(objects, clock)
-        self.replicator = sender = Replicator(
+        dispatcher = engine.scheduler.dispatcher
+        limiter = BandwidthLimiter(cluster, targets, dispatcher)
+        versions = VersionSender(objects, targets, limiter, clock)
+        self.replicator = Replicator(
             objects,
             versions,
             targets,
@@ -182,6 +186,7 @@ class Maintenance:
             may_copy,
             self.collisions,
         )
+        sender = ClusterSender(cluster, self.replicator, targets, dispatcher)
         outbox, handle = event_outbox.REPLICATION, job("replication")
         self.replication = DeliveryJob(
             cluster, documents, lister, outbox, sender, metrics.replication, log, handle

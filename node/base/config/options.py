@@ -30,13 +30,15 @@ class Secret:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteTargetConfig:
-    """The address and credentials of a remote S3 endpoint."""
+    """The address and credentials of a remote S3 endpoint, and the whole cluster's limits for replication to it."""
 
     endpoint: str  # http(s)://host:port
     region: str
     access_key: str
     secret: Secret
     session_token: Secret | None = None  # only for temporary credentials
+    bandwidth: int | None = None  # bytes per second
+    concurrency: int | None = None  # versions in flight
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

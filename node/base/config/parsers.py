@@ -7,6 +7,7 @@ import itertools
 import math
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
@@ -14,11 +15,26 @@ from node.base.config.feature_levels import NEWEST, OLDEST
 from node.base.config.options import OpenIdProviderConfig, RemoteTargetConfig, Secret
 from node.base.config.redaction import PEM_START, strip_url_credentials
 from node.base.config.sizes import parse_binary_size
-from node.base.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
+from node.base.limits import (
+    KIB,
+    MIB,
+    MIN_CLIENT_BYTES_PER_S,
+    MIN_MEMORY_BYTES,
+    MIN_PASSWORD_CHARACTERS,
+)
 
 MIN_USER_CHARACTERS = 3
 MIN_CLUSTER_SECRET_CHARACTERS = 16
 MAX_ALERT_URLS = 8  # each delivery is a process
+# A Holdfast target ends slower uploads, and a large one shares the limit with small ones.
+MIN_TARGET_BANDWIDTH = 2 * MIN_CLIENT_BYTES_PER_S
+MAX_TARGET_CONCURRENCY = 1024
+_TARGET_PARAMETERS = {
+    "region": r"[A-Za-z0-9_-]+",
+    "session_token": r"[!-~]+",
+    "bandwidth": r".*",
+    "concurrency": r".*",
+}
 
 _Choice = TypeVar("_Choice", bound=str)
 
@@ -204,33 +220,57 @@ def parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
                 "separated by spaces; append ?region=REGION unless the region is us-east-1"
             )
         name, scheme, access_key, secret, host, query = match.groups()
-        region, token = _parse_remote_target_url_query(number, query)
+        given = _parse_remote_target_url_query(number, query)
         if name in found:
             raise ValueError(f"entry {number} repeats the name of another target")
         found[name] = RemoteTargetConfig(
             endpoint=scheme + host,
-            region=region,
+            region=given.get("region", "us-east-1"),
             access_key=access_key,
             secret=Secret(secret),
-            session_token=token,
+            session_token=Secret(given["session_token"]) if "session_token" in given else None,
+            bandwidth=_parse_target_bandwidth(number, given.get("bandwidth")),
+            concurrency=_parse_target_concurrency(number, given.get("concurrency")),
         )
     return found
 
 
-def _parse_remote_target_url_query(number: int, query: str | None) -> tuple[str, Secret | None]:
-    """Returns the region and the session token. The error never quotes the query, which may hold the token."""
+def _parse_remote_target_url_query(number: int, query: str | None) -> dict[str, str]:
+    """Returns the parameters by name. The error never quotes the query, which may hold the token."""
     found: dict[str, str] = {}
     for pair in query.split("&") if query else ():
         key, _, value = pair.partition("=")
-        pattern = {"region": r"[A-Za-z0-9_-]+", "session_token": r"[!-~]+"}.get(key)
+        pattern = _TARGET_PARAMETERS.get(key)
         if pattern is None or key in found or not re.fullmatch(pattern, unquote(value)):
             raise ValueError(
-                f"entry {number} accepts ?region=REGION&session_token=TOKEN after its host, "
-                "each at most once; a region has letters, digits, hyphens and underscores"
+                f"entry {number} accepts ?region=REGION&session_token=TOKEN&bandwidth=SIZE&concurrency=NUMBER "
+                "after its host, each at most once; a region has letters, digits, hyphens and underscores"
             )
         found[key] = unquote(value)
-    token = found.get("session_token")
-    return found.get("region", "us-east-1"), Secret(token) if token else None
+    return found
+
+
+def _parse_target_bandwidth(number: int, text: str | None) -> int | None:
+    if text is None:
+        return None
+    with suppress(ValueError):
+        # Only a capital B, because 100Mb reads as megabits, and would allow eight times as much.
+        if not text.endswith("b") and (rate := parse_binary_size(text)) >= MIN_TARGET_BANDWIDTH:
+            return rate
+    raise ValueError(
+        f"the bandwidth of entry {number} must be a size in bytes per second, such as 10MiB, "
+        f"and at least {MIN_TARGET_BANDWIDTH // KIB}KiB"
+    )
+
+
+def _parse_target_concurrency(number: int, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if re.fullmatch(r"[0-9]{1,4}", text) and 1 <= int(text) <= MAX_TARGET_CONCURRENCY:
+        return int(text)
+    raise ValueError(
+        f"the concurrency of entry {number} must be a number from 1 to {MAX_TARGET_CONCURRENCY}"
+    )
 
 
 def parse_vault_url(text: str) -> str:

@@ -287,8 +287,11 @@ class Cluster:
 
     def is_leader(self) -> bool:
         """Returns whether this is the first online node, which runs cluster-wide jobs. Two may briefly both be."""
+        return self.find_leader() == self.me
+
+    def find_leader(self) -> str | None:
         alive = {self.me, *self.membership.online_peers()}
-        return next((node for node in self.nodes if node in alive), None) == self.me
+        return next((node for node in self.nodes if node in alive), None)
 
     def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
         return view.rotations[compute_rotation(self.cluster_id, bucket, key, len(view.rotations))]

@@ -191,7 +191,9 @@ S3_LANES: dict[str, AdmissionClass] = {
 
 # ---- calls to remote servers and reads of the identities: seconds per attempt and in total ----
 BACKGROUND_CALLS: dict[str, RetryPolicy] = {
-    "replicate": RetryPolicy(DAY_S, DAY_S, max_running=8),
+    # Each request ends after inactivity, so this is a backstop that allows for a low bandwidth limit.
+    # node.services.replication.send_limits decides how many run.
+    "replicate": RetryPolicy(90 * DAY_S, 90 * DAY_S, max_running=2048),
     "read_source": RetryPolicy(
         30.0, 200.0, retries=5, backoff_s=(0.5, 1.0, 2.0, 4.0, 8.0), max_running=64, max_waiting=256
     ),

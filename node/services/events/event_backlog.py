@@ -1,21 +1,43 @@
 """Indexes the events of the outbox documents, so that a poll or a delivery costs the same for any backlog.
 
 The index changes only by the documents that changed. Events are grouped into lanes, one for each key and target.
-A lane is in one place at a time: in its target's queue (oldest first), delayed, or taken by a sender.
+A lane is in one place at a time: in the queue of its target and size class (oldest first), delayed, or taken by a
+sender.
 """
 
 from __future__ import annotations
 
+import enum
 import heapq
-from bisect import insort
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from node.base.limits import KIB, MIB
 from node.base.model.notifications import NotificationEvent
 
 EventName = tuple[str, str, str, str]  # the deduplication key
 LaneName = tuple[str, str, str]  # (target, bucket, key)
+
+
+class SizeClass(enum.IntEnum):
+    """How much data an event makes its sender upload. Notifications are TINY."""
+
+    TINY = 0
+    SMALL = 1
+    MEDIUM = 2
+    LARGE = 3
+
+
+_MAX_BYTES = (16 * KIB, 128 * KIB, 1 * MIB)  # of each class but the last
+
+# Takes a target, the size class of a lane's next event, and the time of that event.
+MaySend = Callable[[str, SizeClass, float], bool]
+
+
+def classify_size(size_bytes: int) -> SizeClass:
+    return SizeClass(bisect_left(_MAX_BYTES, size_bytes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +64,7 @@ class EventBacklog:
         self._documents: dict[str, OutboxDocument] = {}
         self._events: dict[EventName, _QueuedEvent] = {}
         self._lanes: dict[LaneName, list[_QueuedEvent]] = {}  # undelivered events in write order
-        self._queues: dict[str, list[tuple[float, LaneName]]] = {}  # heaps by target
+        self._queues: dict[tuple[str, SizeClass], list[tuple[float, LaneName]]] = {}  # heaps
         self._delayed: list[tuple[float, LaneName]] = []  # a heap by monotonic retry time
         self._unconfirmed: list[LaneName] = []  # lanes whose events only one poll has found
         self._ages: list[tuple[float, EventName]] = []  # a heap that may hold finished events
@@ -108,18 +130,18 @@ class EventBacklog:
         return queued
 
     # ---- sending ----
-    def has_lane_to_send(self, may_send: Callable[[str, float], bool]) -> bool:
-        return any(may_send(target, queue[0][0]) for target, queue in self._queues.items())
+    def has_lane_to_send(self, may_send: MaySend) -> bool:
+        return any(may_send(*name, queue[0][0]) for name, queue in self._queues.items())
 
-    def take_lane(self, may_send: Callable[[str, float], bool]) -> LaneName | None:
-        """Takes the oldest lane of the next target for which `may_send(target, time of its event)` is true."""
-        for target, queue in self._queues.items():
-            if may_send(target, queue[0][0]):
+    def take_lane(self, may_send: MaySend) -> tuple[LaneName, SizeClass] | None:
+        """Takes the oldest lane of the next queue for which `may_send` is true."""
+        for name, queue in self._queues.items():
+            if may_send(*name, queue[0][0]):
                 _, lane = heapq.heappop(queue)
-                del self._queues[target]
+                del self._queues[name]
                 if queue:
-                    self._queues[target] = queue  # it goes last, so that the targets alternate
-                return lane
+                    self._queues[name] = queue  # it goes last, so that the queues alternate
+                return lane, name[1]
         return None
 
     def get_next_event(self, lane: LaneName) -> NotificationEvent | None:
@@ -149,7 +171,8 @@ class EventBacklog:
         elif (event := self.get_next_event(lane)) is None:
             self._unconfirmed.append(lane)
         else:
-            heapq.heappush(self._queues.setdefault(lane[0], []), (event.time_s, lane))
+            queue = self._queues.setdefault((lane[0], classify_size(event.size_bytes)), [])
+            heapq.heappush(queue, (event.time_s, lane))
 
     # ---- cleanup and metrics ----
     def iter_outdated_documents(self) -> Iterator[tuple[str, OutboxDocument]]:

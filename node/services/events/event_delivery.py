@@ -5,7 +5,7 @@ because by then it has also seen every event that was acknowledged before that w
 one key are sent sequentially and different keys concurrently; polling continues during slow deliveries. An event is
 removed from its document after delivery, so delivery is at least once across crashes and failovers.
 
-The targets with deliveries in progress divide EVENTS_CONCURRENCY, and none waits for those of another to end.
+The `EventSender` decides how many deliveries run at once, and may pass them to other nodes.
 
 An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
 event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
@@ -18,13 +18,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Sized
+from collections.abc import Mapping, Sized
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.base.errors import HoldfastError
-from node.base.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
+from node.base.limits import (
+    EVENTS_CONCURRENCY,
+    EVENTS_INTERVAL_S,
+    EVENTS_KEEP_S,
+    MAX_EVENTS_BACKOFF_S,
+)
 from node.base.model.notifications import NotificationEvent
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster
@@ -33,7 +38,8 @@ from node.runtime.observe.metrics.buckets import DeliveryMetrics
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore
 from node.services.events import event_outbox
-from node.services.events.event_backlog import EventBacklog, LaneName, OutboxDocument
+from node.services.events.event_backlog import EventBacklog, LaneName, OutboxDocument, SizeClass
+from node.services.events.event_outbox import target_of
 from node.services.jobs.job import JobHandle
 
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
@@ -44,6 +50,8 @@ STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event wai
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
 STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
 _SUBJECT = "queue"
+
+_TakenLane = tuple[LaneName, SizeClass]
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +69,21 @@ class DeliveryFailure:
 class EventSender(Protocol):
     """Sends events to one kind of target. Its methods raise only HoldfastError."""
 
+    polls_while_sending: bool  # otherwise a run sends only what its first poll has confirmed
+
     @property
     def targets(self) -> Sized:
         """The targets configured on this node."""
+        ...
+
+    def has_room(
+        self, target: str, size: SizeClass, running: Mapping[tuple[str, SizeClass], int]
+    ) -> bool:
+        """Returns whether another delivery may start. Here, TARGET/BUCKET counts as TARGET."""
+        ...
+
+    def list_problems(self) -> list[str]:
+        """Describes the failures that `deliver` has worked around."""
         ...
 
     async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
@@ -106,7 +126,7 @@ class _DeliveryState:
     key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     senders: set[asyncio.Future[None]] = field(default_factory=set)
-    in_progress: Counter[str] = field(default_factory=Counter)  # deliveries by target
+    in_progress: Counter[tuple[str, SizeClass]] = field(default_factory=Counter)  # deliveries
     progress_at: float = 0.0  # when the run began, or a delivery last ended
     step_end: float = 0.0  # until which senders may start deliveries
 
@@ -178,24 +198,37 @@ class DeliveryJob:
 
     def _report_failing_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
-        self._report_problem("; ".join(text for _, text in sorted(self._state.problems.items())))
+        problems = [text for _, text in sorted(self._state.problems.items())]
+        self._report_problem("; ".join(problems + self._sender.list_problems()))
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
 
     async def _poll_and_deliver(self) -> None:
         state, backlog = self._state, self._state.backlog
+        await self._refresh_state(state)
+        async with asyncio.TaskGroup() as group:
+            sending = group.create_task(self._send_events(state))
+            while self._sender.polls_while_sending:
+                await asyncio.wait([sending], timeout=EVENTS_INTERVAL_S)
+                if sending.done():
+                    break
+                await self._remove_delivered_events(backlog)
+                await self._refresh_state(state)
+        await self._remove_delivered_events(backlog)
+        self._update_backlog_metrics(backlog)
+        is_stalled = all(map(self._is_backing_off, backlog.list_unconfirmed_targets()))
+        if is_stalled and not sending.result():
+            delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
+            self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
+
+    async def _refresh_state(self, state: _DeliveryState) -> None:
+        backlog = state.backlog
         await self._poll_outboxes(backlog)
         self._update_backlog_metrics(backlog)
         state.problems = {t: text for t, text in state.problems.items() if backlog.waiting[t]}
         state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if backlog.waiting[t]}
         self._report_failing_targets()
-        has_sent = await self._send_events(state)
-        await self._remove_delivered_events(backlog)
-        self._update_backlog_metrics(backlog)
-        if not has_sent and all(map(self._is_backing_off, backlog.list_unconfirmed_targets())):
-            delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
-            self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
 
     def _update_backlog_metrics(self, backlog: EventBacklog) -> None:
         self.status.waiting = backlog.waiting
@@ -257,15 +290,15 @@ class DeliveryJob:
     def _is_expired(self, time_s: float) -> bool:
         return self._cluster.trusted_clock.measure_age_s(time_s) > EVENTS_KEEP_S
 
-    def _may_send(self, target: str, time_s: float) -> bool:
+    def _may_send(self, target: str, _size: SizeClass, time_s: float) -> bool:
         if self._job.paused:
             return False
         return not self._is_backing_off(target) or self._is_expired(time_s)
 
-    def _may_start(self, target: str, time_s: float) -> bool:
-        running = self._state.in_progress
-        targets = len(running) + (target not in running)
-        return running[target] * targets < EVENTS_CONCURRENCY and self._may_send(target, time_s)
+    def _may_start(self, target: str, size: SizeClass, time_s: float) -> bool:
+        return self._may_send(target, size, time_s) and self._sender.has_room(
+            target_of(target), size, self._state.in_progress
+        )
 
     async def _send_events(self, state: _DeliveryState) -> bool:
         """Sends events for at most EVENTS_RUN_S, and returns whether any was ready.
@@ -282,11 +315,13 @@ class DeliveryJob:
                 has_sent = True
                 async with self._job.step():
                     state.step_end = self._clock.monotonic() + SEND_STEP_S
-                    while lane := self._take_lane(state):
-                        started.add(self._start_sender(state, lane))
+                    while taken := self._take_lane(state):
+                        started.add(self._start_sender(state, taken))
                     if state.senders:  # those of earlier runs may continue
                         await asyncio.wait(state.senders, timeout=SEND_STEP_S)
             elif started:
+                if self._sender.polls_while_sending:
+                    left_s = min(left_s, SEND_STEP_S)
                 await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
             else:
                 break
@@ -298,17 +333,19 @@ class DeliveryJob:
         has_others = len(self._sender.targets) > 1
         return min(until, state.progress_at + STALLED_RUN_S) if has_others else until
 
-    def _take_lane(self, state: _DeliveryState) -> LaneName | None:
+    def _take_lane(self, state: _DeliveryState) -> _TakenLane | None:
         if self._clock.monotonic() >= state.step_end or state is not self._state:
             return None
-        if lane := state.backlog.take_lane(self._may_start):
-            state.in_progress[lane[0]] += 1
-        return lane
+        if taken := state.backlog.take_lane(self._may_start):
+            lane, size = taken
+            state.in_progress[target_of(lane[0]), size] += 1
+        return taken
 
-    def _start_sender(self, state: _DeliveryState, first: LaneName) -> asyncio.Future[None]:
+    def _start_sender(self, state: _DeliveryState, first: _TakenLane) -> asyncio.Future[None]:
         async def send_lanes() -> None:
-            lane: LaneName | None = first
-            while lane:
+            taken: _TakenLane | None = first
+            while taken:
+                lane, size = taken
                 retry_at: float | None = 0.0  # after an error, at the next poll
                 try:
                     retry_at = await self._send_next_event(state, lane)
@@ -316,9 +353,10 @@ class DeliveryJob:
                     self._report_problem(str(error))
                 finally:
                     state.backlog.return_lane(lane, retry_at)
-                    state.in_progress -= Counter([lane[0]])  # also removes a count of zero
+                    # This also removes a count of zero.
+                    state.in_progress -= Counter([(target_of(lane[0]), size)])
                 state.progress_at = self._clock.monotonic()
-                lane = self._take_lane(state)
+                taken = self._take_lane(state)
 
         sender = self._cluster.spawn_task(send_lanes())
         state.senders.add(sender)

@@ -26,6 +26,11 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(tuple[NotificationEvent, ...])
 
 
+def target_of(destination: str) -> str:
+    """Returns the TARGET of TARGET/BUCKET."""
+    return destination.partition("/")[0]
+
+
 def encode_events(events: Sequence[NotificationEvent]) -> bytes:
     return _encoder.encode(events)
 

@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 from node.base.errors import Unavailable
+from node.base.limits import EVENTS_CONCURRENCY
 from node.base.model.notifications import NotificationEvent
+from node.services.events.event_backlog import SizeClass
 from node.services.events.event_delivery import DeliveryFailure
 
 EVENTS_POST_S = 10.0  # response timeout
@@ -19,6 +21,8 @@ _RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the e
 class WebhookSender:
     """Posts events to webhook URLs. Implements `EventSender`."""
 
+    polls_while_sending = False
+
     def __init__(self, targets: Mapping[str, str], post: Post, tokens: Mapping[str, str]) -> None:
         """`targets` maps names to URLs. A token that does not begin with its scheme is a bearer token."""
         words = {name: token.split() for name, token in tokens.items()}
@@ -28,6 +32,16 @@ class WebhookSender:
         }
         self.targets = targets
         self._post = post
+
+    def has_room(
+        self, target: str, size: SizeClass, running: Mapping[tuple[str, SizeClass], int]
+    ) -> bool:
+        """The busy webhooks divide EVENTS_CONCURRENCY, and none waits for the deliveries of another to end."""
+        own = running.get((target, size), 0)
+        return own * (len(running) + (not own)) < EVENTS_CONCURRENCY
+
+    def list_problems(self) -> list[str]:
+        return []
 
     async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
         def failure(text: str, *, affects_target: bool = True) -> DeliveryFailure:

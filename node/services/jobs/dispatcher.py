@@ -46,13 +46,16 @@ class RangeDispatcher:
         self._running: Counter[tuple[str, str]] = Counter()  # by job and node
         self._call_worker: WorkerCall | None = None
         self._local_slots = SLOTS_PER_PROCESS
+        self._of_main_process: set[str] = set()  # the handlers that workers do not have
 
     def use_workers(self, count: int, call_worker: WorkerCall) -> None:
         """Passes this node's ranges to its workers, which leaves the main process free for its peers."""
         self._call_worker, self._local_slots = call_worker, count * SLOTS_PER_PROCESS
 
-    def register_handler(self, job: str, handler: RangeHandler) -> None:
+    def register_handler(self, job: str, handler: RangeHandler, *, in_workers: bool = True) -> None:
         self._local.handlers[job] = handler
+        if not in_workers:
+            self._of_main_process.add(job)
 
     def count_slots(self, job: str, nodes: Collection[str] | None) -> dict[str, int]:
         """Returns the slots of each of `nodes` (or any) that can run the job's ranges now, or else of this node."""
@@ -81,7 +84,7 @@ class RangeDispatcher:
         try:
             if node != self._cluster.me or self._call_worker is not None:
                 with contextlib.suppress(HoldfastError):
-                    return await self._run_elsewhere(node, job, request)
+                    return await self.run_on(node, job, request)
                 self._avoided_until[job, node] = self._clock.monotonic() + AVOID_AFTER_FAILURE_S
             return await self._local.handlers[job](request)
         finally:
@@ -89,7 +92,7 @@ class RangeDispatcher:
 
     async def handle_call(self, payload: bytes, deadline: float) -> bytes:
         """Passes a coordinator's call to the process of this node that runs the range."""
-        if self._call_worker is None:
+        if self._call_worker is None or executor.decode_call(payload).job in self._of_main_process:
             return await self._local.handle_call(payload)
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
@@ -97,7 +100,8 @@ class RangeDispatcher:
         except TimeoutError as error:
             raise TargetFailed("the worker did not respond") from error
 
-    async def _run_elsewhere(self, node: str, job: str, request: bytes) -> bytes:
+    async def run_on(self, node: str, job: str, request: bytes) -> bytes:
+        """Runs a request on the given node, for as long as it takes. After an error, it may still run there."""
         call = RangeCall(job, self._take_range_id(node), request)
         while True:  # the handler's own waits are limited, and every poll has a timeout
             payload, deadline = executor.encode(call), self._clock.monotonic() + CALL_TIMEOUT_S

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -18,7 +19,7 @@ from node.runtime.observe.log import Log
 
 POLL_WAIT_S = 1.0  # for which a call waits for the result
 ABANDON_AFTER_S = 15.0
-MAX_RUNNING_RANGES = 256  # per process
+MAX_RUNNING_RANGES = 1024  # per process and job
 
 RangeHandler = Callable[[bytes], Awaitable[bytes]]
 
@@ -50,6 +51,7 @@ decode_reply = msgspec.msgpack.Decoder(RangeReply).decode
 
 @dataclass(slots=True)
 class _RunningRange:
+    job: str
     task: asyncio.Task[RangeReply]
     timer: asyncio.TimerHandle | None = None
 
@@ -61,6 +63,7 @@ class RangeExecutor:
         self._log = log
         self.handlers: dict[str, RangeHandler] = {}
         self._running: dict[int, _RunningRange] = {}
+        self._counts: Counter[str] = Counter()  # by job
 
     async def handle_call(self, payload: bytes) -> bytes:
         call = decode_call(payload)
@@ -68,8 +71,9 @@ class RangeExecutor:
         if running is None:
             if refusal := self._find_refusal(call):
                 return encode(RangeReply(RangeState.FAILED, error=refusal))
-            running = _RunningRange(asyncio.ensure_future(self._run_handler(call)))
+            running = _RunningRange(call.job, asyncio.ensure_future(self._run_handler(call)))
             self._running[call.range_id] = running
+            self._counts[call.job] += 1
         if running.timer is not None:
             running.timer.cancel()
         loop = asyncio.get_running_loop()
@@ -93,7 +97,7 @@ class RangeExecutor:
             return "the range is unknown, because the process restarted"
         if call.job not in self.handlers:
             return f"this version does not run ranges of the job {call.job}"
-        return "too many ranges are running" if len(self._running) >= MAX_RUNNING_RANGES else ""
+        return "too many ranges are running" if self._counts[call.job] >= MAX_RUNNING_RANGES else ""
 
     async def _run_handler(self, call: RangeCall) -> RangeReply:
         assert call.request is not None
@@ -107,6 +111,7 @@ class RangeExecutor:
 
     def _drop_range(self, range_id: int) -> None:
         if (running := self._running.pop(range_id, None)) is not None:
+            self._counts[running.job] -= 1
             running.task.cancel()
             if running.timer is not None:
                 running.timer.cancel()

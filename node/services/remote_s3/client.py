@@ -352,6 +352,13 @@ class RemoteTargets:
             return remote
         return await self._file.with_current_credentials(name, remote)
 
+    def get_limits(self, name: str) -> tuple[int | None, int | None]:
+        """Returns the bandwidth and the concurrency, as `get_current_config` or a request last loaded them."""
+        remote = self._remotes.get(name)
+        if remote is not None and self._file is not None:
+            remote = self._file.get_last_loaded(name, remote)
+        return (None, None) if remote is None else (remote.bandwidth, remote.concurrency)
+
     def open_bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
         """Returns a bucket client. Raises UnknownRemoteTarget. `row` names the job policy for each request, if any."""
         remote = self._remotes.get(name)

@@ -1,4 +1,4 @@
-"""Reloads the credentials of remote targets from HOLDFAST_REPLICATION_TARGETS_FILE while the node runs."""
+"""Reloads the credentials and limits of remote targets from HOLDFAST_REPLICATION_TARGETS_FILE while the node runs."""
 
 from __future__ import annotations
 
@@ -29,13 +29,16 @@ class CredentialReloader:
     async def with_current_credentials(
         self, name: str, remote: RemoteTargetConfig
     ) -> RemoteTargetConfig:
-        """Returns the target with its current credentials and region.
+        """Returns the target with its current credentials, region and limits.
 
         Its address stays the one that the node started with: an upload must not change servers half-way.
         """
         if self._clock.monotonic() >= self._read_at + REMOTE_CREDENTIALS_S:
             await self._reload_file()
             self._read_at = self._clock.monotonic()
+        return self.get_last_loaded(name, remote)
+
+    def get_last_loaded(self, name: str, remote: RemoteTargetConfig) -> RemoteTargetConfig:
         current = self._remotes.get(name, remote)
         return current if current.endpoint == remote.endpoint else remote
 

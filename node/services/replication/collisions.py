@@ -27,7 +27,7 @@ _MAX_REPORTED = 20  # the next ones appear as these are resolved
 
 
 class CollisionGuard:
-    """Works on the leader node, which also sends the versions."""
+    """Each node checks what it sends, and reports what it finds. The leader node also reviews all rules."""
 
     def __init__(
         self,
@@ -71,14 +71,17 @@ class CollisionGuard:
         return not refusal
 
     def is_due(self) -> bool:
+        return self._is_review_due() or bool(self._collisions)
+
+    def _is_review_due(self) -> bool:
         if not self._targets or not self._cluster.is_leader():
-            self._next_review_at, self._collisions = 0.0, {}
+            self._next_review_at = 0.0
             return False
-        return bool(self._collisions) or self._clock.monotonic() >= self._next_review_at
+        return self._clock.monotonic() >= self._next_review_at
 
     async def run_once(self) -> None:
         """Reviews all rules on a new leader node and then daily. In between, checks only the reported ones."""
-        if self._clock.monotonic() >= self._next_review_at:
+        if self._is_review_due():
             await self._review_all_rules()
             self._next_review_at = self._clock.monotonic() + REVIEW_INTERVAL_S
         for bucket, destination in sorted(self._collisions)[:_MAX_REPORTED]:

@@ -13,11 +13,7 @@ from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.services.documents.store import DocumentStore
 from node.services.events.event_outbox import REPLICATION, EventOutbox
-
-
-def target_of(destination: str) -> str:
-    """Returns the TARGET of TARGET/BUCKET."""
-    return destination.partition("/")[0]
+from node.services.events.event_outbox import target_of as target_of
 
 
 class ReplicationOutbox:

@@ -1,14 +1,15 @@
 """Sends the data of one version to a remote bucket.
 
 Data is sent with its MD5 and checksum, and counts as sent only if the digests in the response match. A multipart
-object is sent in the same parts to preserve its ETag.
+object is sent in the same parts to preserve its ETag, several at once.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 from xml.sax.saxutils import escape
@@ -27,16 +28,21 @@ from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import Part, Record, RecordKind
 from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
-from node.services.object_jobs.cold_transfer import iter_bytes
+from node.services.events.event_backlog import SizeClass, classify_size
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import (
     RemoteBucket,
+    RemoteTargets,
 )
 from node.services.remote_s3.object_metadata import (
     build_checksum_headers,
     build_put_headers,
     without_expired_retention,
 )
+from node.services.replication.bandwidth import BandwidthLimiter
+from node.services.replication.outbox import target_of
+from node.services.replication.read_ahead import ReadAheadBudget
+from node.services.replication.send_limits import UPLOADS_PER_NODE, compute_limits, is_streamed
 
 REPLICATION_PART_TRIES = 3
 
@@ -44,6 +50,7 @@ _BEGIN = (("uploads", ""),)
 _UPLOAD_ID = re.compile(rb"<UploadId>([^<]+)</UploadId>")
 _ETAG = re.compile(rb'<ETag>(?:&quot;|&#34;|")?([^<&"]+)')
 _MD5 = re.compile(r"[0-9a-f]{32}")
+_ENCRYPTION = "x-amz-server-side-encryption"
 
 
 class RemoteVersion(NamedTuple):
@@ -53,10 +60,34 @@ class RemoteVersion(NamedTuple):
     version_id: str
 
 
+class _Upload(NamedTuple):
+    """The PUT of an object, or of its part `part_number`. `encryption` is what the target was asked to apply."""
+
+    size: int
+    md5: str
+    checksums: Mapping[str, str]
+    encryption: str
+    headers: Mapping[str, str] = {}
+    query: tuple[tuple[str, str], ...] = ()
+    part_number: int | None = None
+
+
 class VersionSender:
-    def __init__(self, objects: ObjectStore, clock: Clock) -> None:
+    """Applies the limits of an event's target. Those of `copy_version_to` have no target."""
+
+    def __init__(
+        self, objects: ObjectStore, targets: RemoteTargets, limiter: BandwidthLimiter, clock: Clock
+    ) -> None:
         self._objects = objects
+        self._targets = targets
+        self._limiter = limiter
         self._clock = clock
+        self._read_ahead = ReadAheadBudget()
+        # By target, so that one that hangs holds nothing that another needs.
+        self._permits: defaultdict[str, dict[SizeClass, asyncio.Semaphore]] = defaultdict(
+            lambda: {size: asyncio.Semaphore(count) for size, count in UPLOADS_PER_NODE.items()}
+        )
+        self._takes_one_checksum: set[str] = set()  # destinations
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
@@ -106,7 +137,9 @@ class VersionSender:
         if event.key.startswith("/") and await remote.is_minio():
             raise CodedError("InvalidRequest", "MinIO would drop the leading slash of this key")
         if record.kind == RecordKind.MARKER:
-            response = await remote.send_or_raise("DELETE", event.key, headers=replica)
+            await self._limiter.admit_request(target_of(event.target))
+            headers = {n: text for n, text in replica.items() if not n.startswith(_ENCRYPTION)}
+            response = await remote.send_or_raise("DELETE", event.key, headers=headers)
             return RemoteVersion("", _response_version_id(response))
         protection = await self.get_object_lock_state(event, record)
         headers = {**replica, **build_put_headers(record, protection)}
@@ -114,7 +147,8 @@ class VersionSender:
             return await self._send_multipart_upload(event, remote, record, headers)
         # The ETag of a migrated object need not be its MD5.
         md5 = record.parts[0].etag if record.parts else record.etag
-        response = await self._send_object_or_part(event, remote, md5, record.checksums, headers)
+        whole = _Upload(record.size, md5, record.checksums, headers.get(_ENCRYPTION, ""), headers)
+        response = await self._send_object_or_part(event, remote, whole)
         etag = response.headers.get("etag", "").strip('"')
         return RemoteVersion(etag, _response_version_id(response))
 
@@ -130,24 +164,49 @@ class VersionSender:
         )
 
     async def _send_object_or_part(
+        self, event: NotificationEvent, remote: RemoteBucket, upload: _Upload
+    ) -> HttpResponse:
+        """Sends both digests if the target accepts that, because some servers verify only one of them."""
+        digests = build_checksum_headers(upload.md5, upload.checksums)
+        if len(digests) == 1:
+            return await self._put(event, remote, upload, digests)
+        if event.target not in self._takes_one_checksum:
+            try:
+                return await self._put(event, remote, upload, digests)
+            except CodedError as error:
+                if not _may_refuse_second_checksum(error):
+                    raise
+        del digests["content-md5"]  # a part needs its checksum, and the ETag still proves the MD5
+        response = await self._put(event, remote, upload, digests)
+        if event.target:
+            self._takes_one_checksum.add(event.target)
+        return response
+
+    async def _put(
         self,
         event: NotificationEvent,
         remote: RemoteBucket,
-        md5: str,
-        checksums: Mapping[str, str],
-        headers: Mapping[str, str],
-        query: tuple[tuple[str, str], ...] = (),
-        part_number: int | None = None,
+        upload: _Upload,
+        digests: Mapping[str, str],
     ) -> HttpResponse:
-        headers = {**headers, **build_checksum_headers(md5, checksums)}
-        reading = await self._open_version(event, part_number)
-        try:
-            response = await remote.send_or_raise(
-                "PUT", event.key, query, headers, iter_bytes(reading), reading.end - reading.start
-            )
-        finally:
-            await reading.close()
-        _check_response_digests(response, md5, checksums)
+        target, size = target_of(event.target), classify_size(upload.size)
+        headers = {**upload.headers, **digests}
+        async with self._permits[target][size]:
+            if not is_streamed(size):
+                await self._limiter.admit_request(target, upload.size)
+            reading = await self._open_version(event, upload.part_number)
+            loan = self._read_ahead.open_loan()
+            try:
+                body: AsyncIterator[bytes] = (bytes(one) async for one in reading.chunks(loan))
+                if is_streamed(size):
+                    body = self._limiter.pace(target, body)
+                response = await remote.send_or_raise(
+                    "PUT", event.key, upload.query, headers, body, reading.end - reading.start
+                )
+            finally:
+                loan.shrink_loan_to(0)
+                await reading.close()
+        _check_response_digests(response, upload)
         return response
 
     async def _send_multipart_upload(
@@ -172,11 +231,17 @@ class VersionSender:
         if match is None:
             raise TargetFailed("returned no upload id")
         upload = (("uploadId", match[1].decode()),)
+        encryption = begun.headers.get(_ENCRYPTION) or headers.get(_ENCRYPTION, "")
+
+        def describe(number: int, part: Part) -> _Upload:
+            sums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
+            query = (("partNumber", str(number)), *upload)
+            return _Upload(part.size, part.etag, sums, encryption, {}, query, part.number)
+
         try:
-            parts = [
-                await self._send_part(event, remote, upload, number, part, algorithm)
-                for number, part in enumerate(record.parts, start=1)
-            ]
+            parts = await self._send_parts(
+                event, remote, [describe(*each) for each in enumerate(record.parts, start=1)]
+            )
             document = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
             data = document.encode()
             done = await remote.send_or_raise("POST", event.key, upload, body=data, size=len(data))
@@ -188,44 +253,57 @@ class VersionSender:
         etag = _ETAG.search(done.body)
         return RemoteVersion(etag[1].decode() if etag else "", _response_version_id(done))
 
+    async def _send_parts(
+        self, event: NotificationEvent, remote: RemoteBucket, parts: list[_Upload]
+    ) -> list[str]:
+        """Returns their elements for CompleteMultipartUpload. After an error, no part is still being sent."""
+        elements, pending = [""] * len(parts), enumerate(parts)
+
+        async def send_pending() -> None:
+            for index, part in pending:  # one iterator for all tasks
+                elements[index] = await self._send_part(event, remote, index + 1, part)
+
+        limits = compute_limits(*self._targets.get_limits(target_of(event.target)))
+        try:
+            async with asyncio.TaskGroup() as group:
+                for _ in range(min(limits.parts, len(parts))):
+                    group.create_task(send_pending())
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return elements
+
     async def _send_part(
-        self,
-        event: NotificationEvent,
-        remote: RemoteBucket,
-        upload: tuple[tuple[str, str], ...],
-        number: int,
-        part: Part,
-        algorithm: str,
+        self, event: NotificationEvent, remote: RemoteBucket, number: int, part: _Upload
     ) -> str:
-        """Uploads one part and returns its element for CompleteMultipartUpload."""
-        checksums = {algorithm: part.checksums[algorithm]} if algorithm in part.checksums else {}
-        query = (("partNumber", str(number)), *upload)
         for attempt in range(1, REPLICATION_PART_TRIES + 1):
             try:
-                response = await self._send_object_or_part(
-                    event, remote, part.etag, checksums, {}, query, part.number
-                )
+                response = await self._send_object_or_part(event, remote, part)
                 break
             except TargetFailed:  # retry only this part
                 if attempt == REPLICATION_PART_TRIES:
                     raise
         etag = response.headers.get("etag", "")
-        elements = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in checksums.items())
+        elements = "".join(f"<Checksum{n}>{v}</Checksum{n}>" for n, v in part.checksums.items())
         return (
             f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag)}</ETag>{elements}</Part>"
         )
 
 
-def _check_response_digests(response: HttpResponse, md5: str, checksums: Mapping[str, str]) -> None:
+def _may_refuse_second_checksum(error: CodedError) -> bool:
+    """Users of Cloudflare R2 report such an error for Content-MD5 together with a checksum."""
+    return error.code in ("InvalidRequest", "InvalidArgument") and "checksum" in str(error).lower()
+
+
+def _check_response_digests(response: HttpResponse, upload: _Upload) -> None:
     """Raises CodedError if the response has digests of other data: not every server checks those of the request."""
     etag = response.headers.get("etag", "").strip('"')
-    encryption = response.headers.get("x-amz-server-side-encryption", "AES256")
+    encryption = response.headers.get(_ENCRYPTION) or upload.encryption or "AES256"
     is_md5 = encryption == "AES256" and _MD5.fullmatch(etag)  # under SSE-KMS the ETag is opaque
     differs = any(
         response.headers.get(f"x-amz-checksum-{algorithm.lower()}", value) != value
-        for algorithm, value in checksums.items()
+        for algorithm, value in upload.checksums.items()
     )
-    if differs or (is_md5 and etag != md5):
+    if differs or (is_md5 and etag != upload.md5):
         raise CodedError("BadDigest", "acknowledged data that differs from the upload")
 
 

@@ -91,7 +91,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).maintenance.delivery
-        monkeypatch.setattr("node.services.events.event_delivery.EVENTS_CONCURRENCY", 1)
+        monkeypatch.setattr("node.services.events.webhooks.EVENTS_CONCURRENCY", 1)
         documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
