@@ -333,6 +333,9 @@ class DriveStore:
 
     def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._file_reclaimer.pin(op.data_ids)
+        for data_id in op.data_ids:
+            if (staged := self.catalog.staged.get(data_id)) is not None:
+                self.catalog.add_staged_file(data_id, staged.size)  # restarts its retention
         return drive_ops.Done(), False
 
     def _is_catalog_trusted(self) -> bool:

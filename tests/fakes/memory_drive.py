@@ -328,6 +328,9 @@ class MemoryDrive:
 
     def _keep(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
         self._unlinks.mark_being_read(op.data_ids)
+        for data_id in op.data_ids:
+            if (staged := self.catalog.staged.get(data_id)) is not None:
+                self.catalog.add_staged_file(data_id, staged.size)
         asyncio.get_running_loop().call_later(DRIVE_UNLINK_AFTER_S + 0.1, self._unlink_due)
         return drive_ops.Done(), False
 

@@ -155,5 +155,6 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
         restore(key, 1)
     for key in ("restored", "lost"):
         until("the restored copy expires", lambda key=key: not restoration(key))
-        assert there.get_object(**names[key])["Body"].read() == objects[key]
+        until("the transition", lambda: classes(world, bucket) == {"DIRECT"})
+        assert name_at_minio(world, objects[key]) != names[key]
         assert read(world, bucket, key) == objects[key]

@@ -17,16 +17,22 @@ from node.base.protocol.record import CLASS_HEADER, Part, Record
 
 STANDARD = "STANDARD"
 RESTORE_HEADER = "x-amz-restore"  # stored in the object's headers, like CLASS_HEADER
+SUM_BYTES = 8
 _LOCATION, _UNTIL = "cold", "restored"
 
 
-class ColdLocation(msgspec.Struct, frozen=True, array_like=True):
-    """Where cold data is stored: object `name` in `target` (TARGET/BUCKET). `sums` has each block's XXH3-64."""
+class ColdLocation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """Where cold data is stored: object `name` in `target` (TARGET/BUCKET). `sums` has each block's XXH3-64.
+
+    Those of a large object would not fit into a record. If `has_pages`, they are in further remote objects of
+    COLD_PAGE_BLOCKS checksums each, and `sums` has the XXH3-64 of each of these pages.
+    """
 
     target: str
     name: str
     sums: bytes
     parts: tuple[Part, ...]
+    has_pages: bool = False
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -37,6 +43,11 @@ def cold_location_of(record: Record) -> ColdLocation | None:
     """Returns the remote location of the data, or None if the object was never transitioned."""
     text = record.system.get(_LOCATION)
     return None if text is None else _decode(base64.b64decode(text))
+
+
+def page_name(name: str, number: int) -> str:
+    """Returns the remote name of a page of the block checksums of the remote object `name`."""
+    return f"{name}.sums.{number}"
 
 
 def storage_class(record: Record) -> str:
@@ -67,6 +78,12 @@ def with_cold_location(record: Record, name: str, location: ColdLocation) -> Rec
     system = {**record.system, _LOCATION: base64.b64encode(_encode(location)).decode()}
     headers = {**headers_without_class_and_restore(record), CLASS_HEADER: name}
     return records.replace(record, parts=(), headers=headers, system=system)
+
+
+def without_cold_location(record: Record) -> Record:
+    """Returns a restored version as it was before its transition."""
+    system = {name: text for name, text in record.system.items() if name not in (_LOCATION, _UNTIL)}
+    return records.replace(record, headers=headers_without_class_and_restore(record), system=system)
 
 
 def with_restore_expiry(record: Record, until_s: float) -> Record:

@@ -442,7 +442,7 @@ class ShardScan(msgspec.Struct, array_like=True, frozen=True, tag=26):
 
 
 class ShardPin(msgspec.Struct, array_like=True, frozen=True, tag=27):
-    """Postpones the deletion of unreferenced shard files that are still being read. Returns Done."""
+    """Postpones the deletion of unreferenced shard files that are still being read, or staged. Returns Done."""
 
     data_ids: tuple[bytes, ...]
 

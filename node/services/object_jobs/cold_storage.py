@@ -2,15 +2,17 @@
 
 A document names the remote object before its first byte is sent. The version's record is rewritten only after the
 upload is verified (node.services.object_jobs.cold_transfer), and the drives then free its shards. A crash before that
-point leaves the version unchanged and an unreferenced remote object, as does a later delete or overwrite.
+point leaves the version unchanged and an unreferenced remote object, as does a later delete or overwrite. Large objects
+are only queued here, for node.services.object_jobs.cold_uploads.
 
 The leader node scans the documents daily, counts the cold data, and deletes each unreferenced remote object and
 then its document. It first rewrites the version, so that no record on an offline drive can refer to the object
-later. If in doubt, it keeps both. An object younger than COLD_GRACE_S may still be uploading.
+later. If in doubt, it keeps both. It also keeps an object that may still be uploading (see ColdLinks).
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -30,7 +32,6 @@ from node.base.errors import (
     Unavailable,
 )
 from node.base.limits import (
-    COLD_GRACE_S,
     GIB,
     JOB_RETRY_INTERVAL_S,
     LIFECYCLE_CONCURRENCY,
@@ -38,44 +39,44 @@ from node.base.limits import (
 )
 from node.base.model import cold_storage
 from node.base.model.cold_storage import ColdLocation
-from node.base.model.objects import ObjectReader
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
+from node.services.object_jobs.cold_deletion import ColdDeleter
+from node.services.object_jobs.cold_links import (
+    COLD_DEADLINE_S,
+    LINKS,
+    ColdLink,
+    ColdLinks,
+    commit_transition,
+    without_shard_files,
+)
 from node.services.object_jobs.cold_transfer import (
     ColdObjectMissing,
     ColdStorageClient,
+    Digests,
     OpenReader,
     compute_digests,
+    identify_local_data,
+    open_local_range,
 )
+from node.services.object_jobs.cold_uploads import UPLOADS_SUBJECT, LargeUploads
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import AmbiguousRemoteError, RemoteTargets
 
-MAX_COLD_BYTES = 5 * GIB  # the limit of a single PUT; larger objects stay local
-COLD_DEADLINE_S = 30.0  # per document or record
+MAX_SINGLE_BYTES = 5 * GIB  # the limit of a single PUT; larger objects are uploaded in parts
 COLD_INTERVAL_S = 300.0  # between checks of the targets
 COLD_RUN_S = 40.0
 COLD_REFUSALS = 8  # consecutive objects that a target refuses before transitions to it pause
 
-_OBJECTS, _SWEEP = "cold/there/", "cold/sweep"
-_PAGE = 500
+_SWEEP = "cold/sweep"
+_LARGE_RESTORES, _WAITING_RESTORES = 2, 1000  # running at once; the others wait for the next sweep
 _PAUSE_FACTOR = 12  # transitions pause this many times as long as a failed upload took
 _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as the last one took
-
-
-class _ColdObjectLink(msgspec.Struct, frozen=True):
-    """The stored document that names the object version whose data a remote object holds."""
-
-    bucket: str
-    key: str
-    version: str
-    target: str
-    size: int
-    begun_s: float
 
 
 class _SweepProgress(msgspec.Struct, frozen=True):
@@ -129,11 +130,22 @@ class ColdStorageJob:
         self._clock = cluster.clock
         self._objects = objects
         self._documents = documents
-        self._lister = lister
         self._transfer = ColdStorageClient(endpoints)
+        self._links = links = ColdLinks(cluster, documents, lister, rng)
+        self._uploads = LargeUploads(
+            objects,
+            documents,
+            links,
+            self._transfer,
+            classes,
+            job,
+            min(COLD_INTERVAL_S, day_s / 50),
+        )
+        self._deleter = ColdDeleter(self._transfer, links, cluster.clock, log, day_s)
+        self._large_restores: dict[str, asyncio.Future[None]] = {}  # by remote name
+        self._restore_slots = asyncio.Semaphore(_LARGE_RESTORES)
         self._classes = classes
         self._job = job
-        self._rng = rng
         self._log = log
         self._day_s = day_s
         self._next_run_at = 0.0
@@ -156,7 +168,7 @@ class ColdStorageJob:
         return self._clock.monotonic() + COLD_DEADLINE_S
 
     async def transition(self, bucket: str, key: str, version: str, storage_class: str) -> bool:
-        """Returns whether the data was moved. Small and very large objects, and cold ones, stay as they are.
+        """Returns whether the data was moved, or queued if it is large. Small objects and cold ones stay as they are.
 
         Raises Unavailable if the target cannot take it now, PreconditionFailed if the version has changed.
         """
@@ -175,18 +187,35 @@ class ColdStorageJob:
         )
         if record is None or not _can_transition(record):
             return False
-        name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._trusted.latest_s()
-        link = _ColdObjectLink(bucket, key, version, target, record.size, begun_s)
-        open_local = self._make_local_data_opener(link, record)
+        if record.size > MAX_SINGLE_BYTES:
+            return await self._uploads.enqueue(bucket, key, version, record, storage_class)
+        data_id = identify_local_data(record)
+        open_local = open_local_range(
+            self._objects, (bucket, key, version), data_id, 0, record.size
+        )
         digests = await compute_digests(open_local)
-        parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
-        location = ColdLocation(target, name, digests.sums, parts)
-        await self._write_json_document(_OBJECTS + name, link)
+        name = self._links.make_name()
+        location = ColdLocation(target, name, digests.sums, without_shard_files(record.parts))
+        async with self._links.hold(
+            name, ColdLink(bucket, key, version, target, record.size)
+        ) as lease:
+            await self._upload(open_local, record, location, digests, failures)
+            await commit_transition(self._objects, lease, data_id, storage_class, location)
+        return True
+
+    async def _upload(
+        self,
+        open_local: OpenReader,
+        record: Record,
+        location: ColdLocation,
+        digests: Digests,
+        failures: _UploadBackoff,
+    ) -> None:
         began = self._clock.monotonic()
         try:
             await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
-            failures.count, failures.reason = failures.count + 1, f"{target} {error}"
+            failures.count, failures.reason = failures.count + 1, f"{location.target} {error}"
             failures.failed_s = self._clock.now()
             # One object that the target refuses must not hold up the others.
             is_refusal = isinstance(error, AmbiguousRemoteError | CodedError)
@@ -194,17 +223,6 @@ class ColdStorageJob:
                 self._pause_transitions(failures, began)
             raise TargetFailed(failures.reason) from None
         failures.count = 0
-
-        def leave(now: Record) -> Record:
-            is_late = self._trusted.latest_s() > begun_s + COLD_GRACE_S / 2
-            if _shard_file_ids(now) != _shard_file_ids(record) or is_late:
-                raise PreconditionFailed()  # overwritten, or too close to being swept
-            return cold_storage.with_cold_location(now, storage_class, location)
-
-        await self._objects.update_version_record(
-            bucket, key, version, leave, deadline=self._new_deadline()
-        )
-        return True
 
     def _pause_transitions(self, failures: _UploadBackoff, upload_began: float) -> None:
         """A timeout delays other buckets, so its pause is longer. It ends before lifecycle's hourly retry."""
@@ -214,7 +232,7 @@ class ColdStorageJob:
         failures.pause_until = max(failures.pause_until, now + pause_s)
 
     def request_recount(self) -> None:
-        """Tells the leader node's job that data was moved, by any node."""
+        """Tells the leader node's job that data was moved or queued, by any node."""
         self._has_moved = True
         self._next_run_at = min(self._next_run_at, self._clock.monotonic() + JOB_RETRY_INTERVAL_S)
 
@@ -226,22 +244,8 @@ class ColdStorageJob:
             if not 0 < failures.failed_s <= recovered_s
         }
 
-    def _make_local_data_opener(self, link: _ColdObjectLink, record: Record) -> OpenReader:
-        """Returns a function that opens the local data of `record`, or raises PreconditionFailed if it is gone."""
-
-        async def open_local() -> ObjectReader:
-            reading = await self._objects.open_without_decrypting(
-                link.bucket, link.key, link.version, deadline=self._new_deadline()
-            )
-            if _shard_file_ids(reading.record) != _shard_file_ids(record):
-                await reading.close()
-                raise PreconditionFailed()
-            return reading
-
-        return open_local
-
     async def run_once(self) -> None:
-        """The leader node checks the targets every few minutes, and sweeps them at least once a day."""
+        """The leader node checks the targets every few minutes, sweeps them daily, and uploads large objects."""
         now = self._clock.monotonic()
         if not self._cluster.is_leader():
             self._job.untrack_all()
@@ -252,6 +256,8 @@ class ColdStorageJob:
         problem = await self._probe_remote_targets(set(self._classes.values()))
         try:
             await self._sweep_unreferenced_objects(self._clock.monotonic() + COLD_RUN_S)
+            if self.may_change_targets:
+                await self._continue_work_at_targets()
         except HoldfastError as error:
             problem = problem or str(error)
         # Objects stay at their target when its storage class is removed from the settings.
@@ -259,14 +265,23 @@ class ColdStorageJob:
         problem = problem or await self._probe_remote_targets(former)
         if problem:
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
-        problem = problem or self._sweep_problem
+        problem = problem or self._uploads.problem or self._sweep_problem or self._deleter.problem
         if problem and problem != self.status.problem:
             self._log.warning("cold storage failing", reason=problem)
         self.status.problem = problem
         if problem:
             self._job.track().blocked = problem
         elif not self._is_sweeping:
-            self._job.untrack_all()
+            self._job.untrack_all(keep=(UPLOADS_SUBJECT,))
+
+    async def _continue_work_at_targets(self) -> None:
+        targets = self._used_targets.union(self._classes.values())
+        until = self._clock.monotonic() + COLD_RUN_S
+        is_done = await self._deleter.delete_hidden_data(targets, self._unusable, until)
+        # Each run ends by waiting for its last parts, so it is long unless the sweep is waiting.
+        until = self._clock.monotonic() + (COLD_RUN_S if self._is_sweeping else COLD_INTERVAL_S)
+        if not (await self._uploads.run(self._unusable, until, self.request_recount) and is_done):
+            self._next_run_at = 0.0
 
     async def _probe_remote_targets(self, targets: set[str]) -> str:
         """Returns the errors of unusable targets, whose objects cannot be read even if no transition is due."""
@@ -301,13 +316,13 @@ class ColdStorageJob:
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
             self._hung_targets.clear()
             is_unused = document is not None and not self._classes and not sweep.last_objects
-            if is_unused and not any(await self._list_cold_object_documents("")):
+            if is_unused and not any(await self._links.list_documents(LINKS, "")):
                 return  # storing only a new date would wake resting drives every day
         self._is_sweeping = True
         progress = self._job.track(total=sweep.last_objects, done=sweep.objects)
         progress.blocked = ""
         while self._clock.monotonic() < until:
-            names, after = await self._list_cold_object_documents(sweep.after)
+            names, after = await self._links.list_documents(LINKS, sweep.after)
             self._seen_targets = set()
             kept = await self._job.run_all(
                 names, self._maintain_or_delete_remote_object, concurrency=LIFECYCLE_CONCURRENCY
@@ -335,7 +350,7 @@ class ColdStorageJob:
     async def _record_sweep_completion(self, sweep: _SweepProgress) -> None:
         await self._write_json_document(_SWEEP, sweep)
         self._is_sweeping, self._used_targets = False, set(sweep.last_targets)
-        self._job.untrack_all()
+        self._job.untrack_all(keep=(UPLOADS_SUBJECT,))
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
         self._recounts_at = now + _RECOUNT_DELAY_FACTOR * (now - (self._sweep_began or now))
@@ -343,33 +358,60 @@ class ColdStorageJob:
 
     async def _maintain_or_delete_remote_object(self, name: str) -> int:
         """Returns the size of the object if a version refers to it, else 0. Deletes unreferenced objects."""
-        document = await self._documents.read(name, deadline=self._new_deadline())
-        if document is None:
+        link, size = await self._links.read(name), 0
+        if link is None:
             return 0
-        link = msgspec.json.decode(document.data, type=_ColdObjectLink)
-        remote_name, size = name.removeprefix(_OBJECTS), 0
-        try:
+        with self._report_failure(link):
             record = await self._objects.find_version(
                 link.bucket, link.key, link.version, deadline=self._new_deadline()
             )
             location = None if record is None else cold_storage.cold_location_of(record)
-            if record is not None and location is not None and location.name == remote_name:
+            if record is not None and location is not None and location.name == name:
                 size = link.size
                 self._seen_targets.add(link.target)
-                await self._expire_or_complete_restore(link, location, record)
-            elif (
-                self.may_change_targets
-                and self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S
-            ):
-                await self._invalidate_stale_references(link, remote_name)
+                if not location.has_pages:
+                    await self._expire_or_complete_restore(link, location, record)
+                elif cold_storage.restore_expiry(record) is not None:
+                    self._start_large_restore_task(link, name)
+            elif self.may_change_targets and await self._is_abandoned(name, link):
+                await self._invalidate_stale_references(link, name)
                 with self._unless_hung(link.target):
-                    await self._delete_remote_object(link.target, remote_name)
-                await self._documents.delete(
-                    name, expected=document.version, deadline=self._new_deadline()
-                )
+                    await self._deleter.delete(name, link)
+        return size
+
+    async def _is_abandoned(self, name: str, link: ColdLink) -> bool:
+        if not self._links.has_expired(link):
+            return False
+        if not link.pages:
+            return True
+        # In this order: an upload renews the link, and commits only if it is still queued after that.
+        return (
+            not await self._uploads.is_queued(name, link) and await self._links.read(name) == link
+        )
+
+    @contextmanager
+    def _report_failure(self, link: ColdLink) -> Iterator[None]:
+        try:
+            yield
         except HoldfastError as error:  # one object or endpoint must not hold up the others
             self._sweep_problem = f"{link.bucket}/{link.key} at {link.target}: {error}"
-        return size
+
+    def _start_large_restore_task(self, link: ColdLink, name: str) -> None:
+        """Reading a large object may take days, which is longer than a run of this job may."""
+
+        async def expire_or_complete() -> None:
+            async with self._restore_slots:
+                with self._report_failure(link):
+                    record = await self._objects.find_version(
+                        link.bucket, link.key, link.version, deadline=self._new_deadline()
+                    )
+                    if record is not None and (location := cold_storage.cold_location_of(record)):
+                        await self._expire_or_complete_restore(link, location, record)
+
+        tasks = self._large_restores
+        if name not in tasks and len(tasks) < _WAITING_RESTORES:
+            tasks[name] = self._cluster.spawn_task(expire_or_complete())
+            tasks[name].add_done_callback(lambda _: tasks.pop(name))
 
     @contextmanager
     def _unless_hung(self, target: str) -> Iterator[None]:
@@ -385,7 +427,7 @@ class ColdStorageJob:
                 self._hung_targets[target] = str(error)
             raise
 
-    async def _invalidate_stale_references(self, link: _ColdObjectLink, name: str) -> None:
+    async def _invalidate_stale_references(self, link: ColdLink, name: str) -> None:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
 
         def same(now: Record) -> Record:
@@ -399,20 +441,14 @@ class ColdStorageJob:
                 link.bucket, link.key, link.version, same, deadline=self._new_deadline()
             )
 
-    async def _delete_remote_object(self, target: str, name: str) -> None:
-        try:
-            await self._transfer.get_remote_bucket(target).send_or_raise("DELETE", name)
-        except CodedError as error:
-            if error.code != "NoSuchKey":
-                raise
-
     async def _expire_or_complete_restore(
-        self, link: _ColdObjectLink, location: ColdLocation, record: Record
+        self, link: ColdLink, location: ColdLocation, record: Record
     ) -> None:
         until_s = cold_storage.restore_expiry(record)
         name = link.bucket, link.key, link.version
         if until_s is None:
             return
+        is_intact = True
 
         def expire(now: Record) -> Record:
             # The version may have been overwritten, or restored again, while the target was read.
@@ -421,25 +457,25 @@ class ColdStorageJob:
                 or cold_storage.restore_expiry(now) != until_s
             ):
                 raise PreconditionFailed()
-            if now.parts and _shard_file_ids(now) != _shard_file_ids(record):
+            if identify_local_data(now) != identify_local_data(record):
                 raise PreconditionFailed()
-            return cold_storage.without_restored_copy(now)
+            if is_intact:
+                return cold_storage.without_restored_copy(now)
+            return cold_storage.without_cold_location(now)  # its rule uploads it again
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._trusted.earliest_s():
                 with self._unless_hung(link.target):
                     await self._objects.restore_data(*name, deadline=self._new_deadline())
                 return
-            if any(_shard_file_ids(record)):
+            if any(part.data_id for part in record.parts):
                 with self._unless_hung(link.target):
-                    await self._verify_or_reupload(link, location, record)
+                    is_intact = await self._is_intact(link, location, record)
             await self._objects.update_version_record(*name, expire, deadline=self._new_deadline())
 
-    async def _verify_or_reupload(
-        self, link: _ColdObjectLink, location: ColdLocation, record: Record
-    ) -> None:
+    async def _is_intact(self, link: ColdLink, location: ColdLocation, record: Record) -> bool:
         try:
-            await self._transfer.verify(record, location)
+            await self._transfer.verify(record, location, 0, record.size)
         except (DataCorrupt, ColdObjectMissing) as error:
             self._log.warning(
                 "cold object damaged at its target",
@@ -448,34 +484,15 @@ class ColdStorageJob:
                 version_id=link.version,
                 reason=str(error),
             )
-            open_local = self._make_local_data_opener(link, record)
-            digests = await compute_digests(open_local)
-            if digests.sums != location.sums:
-                raise
-            await self._transfer.upload(open_local, record, location, digests)
+            return False
+        return True
 
     async def _write_json_document(self, name: str, value: msgspec.Struct) -> None:
         data = msgspec.json.encode(value)
         await self._documents.write(name, data, expected=None, deadline=self._new_deadline())
 
-    async def _list_cold_object_documents(self, after: str) -> tuple[list[str], str]:
-        """Returns a page of names, which may be empty, and the cursor after it, or "" at the end."""
-        entries, cursor = await self._lister.list_entries(
-            SYSTEM_BUCKET,
-            prefix=_OBJECTS.encode(),
-            after=after.encode(),
-            limit=_PAGE,
-            deadline=self._new_deadline(),
-        )
-        return [entry.key.decode() for entry in entries], (cursor or b"").decode()
-
 
 def _can_transition(record: Record) -> bool:
     """Inline objects are not transitioned: keeping them in their records costs less than a request."""
     is_here = cold_storage.cold_location_of(record) is None and not record.inline
-    return record.kind == RecordKind.OBJECT and is_here and 0 < record.size <= MAX_COLD_BYTES
-
-
-def _shard_file_ids(record: Record) -> list[bytes]:
-    """Returns the ids of the local shard files. They are empty if the data is only at its target."""
-    return [part.data_id for part in record.parts]
+    return record.kind == RecordKind.OBJECT and is_here and record.size > 0

@@ -269,6 +269,17 @@ def test_frames_may_arrive_in_fragments(served: ServerThread) -> None:
     assert served.answer(7777) == drive_ops.CommitVote(True, epoch(1))
 
 
+def test_a_pin_restarts_the_retention_of_a_staged_file(served: ServerThread) -> None:
+    pinned, other = b"p" * 16, b"o" * 16
+    for data_id in (pinned, other):
+        served.ask(drive_ops.StageOpen(data_id, b"header"))
+        served.ask(drive_ops.StageSync(data_id, 6))
+    assert served.ask(drive_ops.ShardPin((pinned,))) == drive_ops.Done()
+    assert served.server.store is not None
+    staged = served.server.store.catalog.staged
+    assert staged[pinned].since_s > staged[other].since_s and staged[pinned].size == 6
+
+
 def test_abandoned_files_expire(
     served: ServerThread, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

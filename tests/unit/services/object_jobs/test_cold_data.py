@@ -104,7 +104,7 @@ class SeparateTarget(ColdCluster):
             kept.pop(url, None)
         elif url not in kept:
             return HttpResponse(404, {}, b"<Code>NoSuchKey</Code>")
-        else:
+        elif method == "GET":
             if not self.read_back:
                 self.read_back = True
                 asyncio.get_running_loop().call_later(1, self.power_off, 1)

@@ -141,7 +141,7 @@ def test_transitions_pause_for_longer_after_a_timeout() -> None:
 
 def test_cold_sweep_waits_for_one_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.services.object_jobs.cold_storage.LIFECYCLE_CONCURRENCY", 1)
-    monkeypatch.setattr("node.services.object_jobs.cold_storage.COLD_GRACE_S", 10.0)
+    monkeypatch.setattr("node.services.object_jobs.cold_links.COLD_GRACE_S", 10.0)
 
     async def scenario(world: TwoTargets) -> None:
         for name in ("bucket", "bad-archive", "good-archive"):
@@ -154,7 +154,7 @@ def test_cold_sweep_waits_for_one_timeout(monkeypatch: pytest.MonkeyPatch) -> No
         await asyncio.sleep(10.0)
         world.is_hung, cold = True, world.node(1).engine.cold
         await world.on(1, lambda *_: cold.run_once())
-        assert [method for method, _ in world.timeouts].count("DELETE") == 1
+        assert [method for method, _ in world.timeouts].count("HEAD") == 1
         assert (await world.count("bad-archive"), await world.count("good-archive")) == (3, 0)
         world.is_hung = False
         await asyncio.sleep(12 * TIMEOUT_S)
