@@ -24,6 +24,7 @@ from node.app.builders.object_store import (
     build_object_store,
     build_remote_owners,
     build_remote_targets,
+    build_replication_queue,
     build_vault_key_ring,
 )
 from node.app.builders.scheduler import build_scheduler, register_range_handlers
@@ -53,6 +54,7 @@ from node.services.identity.master_keys import MasterKeyRing
 from node.services.identity.replica import VERSION_NAME
 from node.services.identity.service import IdentityService, create_identity_service
 from node.services.jobs.repair_pause import RepairPauseFlag
+from node.services.replication.reports import ReportStore
 from node.services.replication.resync_progress import ResyncScanStore
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
@@ -95,11 +97,13 @@ class NodeEngine:
         self.remote_owners = owners = build_remote_owners(
             core, path, endpoints, lambda: self.identity
         )
+        self.replication_queue = build_replication_queue(core, path)
         self.objects = objects = build_object_store(
             core,
             path,
             self.vault_keys or own_keys,
             endpoints,
+            self.replication_queue,
             owners,
             listeners,
             topology.cluster_id,
@@ -110,10 +114,11 @@ class NodeEngine:
         self.runner = JobRunner(core.guard, core.clock, core.rng, get_logger("holdfast.jobs"))
         self.pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(core, siblings, path, self.pause)
-        register_range_handlers(core, path, objects, scheduler)
+        register_range_handlers(core, path, objects, endpoints, scheduler)
         self.cold, self.lifecycle = build_lifecycle_jobs(core, path, objects, endpoints, scheduler)
         self.inventories = build_inventory_job(core, path, objects, scheduler)
         self.resync_scans = ResyncScanStore(path.documents, core.clock)
+        self.replication_reports = ReportStore(path.documents, endpoints.servers)
         self.migration = MigrationService(
             objects,
             path.documents,

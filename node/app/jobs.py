@@ -17,7 +17,7 @@ from node.app.status.sets import may_have_unreadable_keys
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
-from node.services.replication.resync import rescan_after_outbox_overflow
+from node.services.replication.reports import store_delivery_failures
 
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
@@ -176,6 +176,11 @@ def build_main_process_jobs(
             replication.run_once,
             once_serving(lambda: not is_copy and replication.should_poll_now()),
         ),
+        make_periodic_job(
+            "replicated-deletions",
+            maintenance.deletion_sweep.run_once,
+            once_serving(maintenance.deletion_sweep.is_due),
+        ),
         make_periodic_job("remote-owners", collisions.run_once, once_serving(collisions.is_due)),
         make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
         make_periodic_job(
@@ -195,12 +200,15 @@ def build_worker_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     async def evaluate_peers() -> None:
         engine.evaluate_peers()
 
+    queue = engine.objects.replication
     return (
         make_periodic_job("gauges", evaluate_peers),
         make_periodic_job(
             "outbox-overflow",
-            lambda: rescan_after_outbox_overflow(engine.objects, engine.resync_scans),
-            lambda: bool(engine.objects.replication.buckets_to_rescan),
+            lambda: store_delivery_failures(
+                engine.objects, engine.resync_scans, engine.replication_reports
+            ),
+            lambda: bool(queue.buckets_to_rescan or queue.new_failures),
         ),
         *_build_per_process_jobs(engine),
     )

@@ -48,6 +48,7 @@ _EFFECTS = {
     "config/jobs.json": "Paused jobs resume, and all jobs get their default shares",
     "events/": "The notifications in it are never sent",
     "migration/jobs/": "Then start the bucket's migration again",
+    "replication/deletions/": "The deleted version stays at the replication target",
     "replication/events/": _RESYNC,
     "replication/owners/": "The remote bucket goes to an account that has a rule for it, or to the next one. "
     "To prevent that, set HOLDFAST_REMOTE_BUCKET_OWNERS first",

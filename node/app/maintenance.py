@@ -57,6 +57,7 @@ from node.services.replication.backlog import ReplicationBacklogCounter
 from node.services.replication.bandwidth import BandwidthLimiter
 from node.services.replication.cluster_sender import ClusterSender
 from node.services.replication.collisions import CollisionGuard
+from node.services.replication.deletion_sweep import DeletionSweep
 from node.services.replication.replicator import Replicator
 from node.services.replication.resync import ResyncJob
 from node.services.replication.version_sender import VersionSender
@@ -178,6 +179,7 @@ class Maintenance:
         versions = VersionSender(objects, targets, limiter, clock)
         self.replicator = Replicator(
             objects,
+            engine.replication_queue,
             versions,
             targets,
             core.guard,
@@ -191,10 +193,26 @@ class Maintenance:
         self.replication = DeliveryJob(
             cluster, documents, lister, outbox, sender, metrics.replication, log, handle
         )
-        self.resync = ResyncJob(
-            cluster, objects, engine.resync_scans, lister, self.replication, job("resync"), log
-        )
         self.replication_backlog = ReplicationBacklogCounter(documents, lister)
+        self.deletion_sweep = DeletionSweep(
+            objects,
+            engine.replication_queue,
+            lister,
+            self.replication_backlog,
+            job("resync"),
+            has_targets=bool(targets.names),
+        )
+        self.resync = ResyncJob(
+            objects,
+            targets,
+            engine.resync_scans,
+            engine.replication_reports,
+            lister,
+            self.replication,
+            self.replication_backlog,
+            job("resync"),
+            log,
+        )
         self.migration = engine.migration.build_worker(
             versions.copy_version_to, job("migration"), core.settings.drive_reserve
         )

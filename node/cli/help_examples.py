@@ -144,6 +144,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     ),
     "replication remove": ("holdfast replication remove photos --to backup",),
     "replication status": ("holdfast replication status photos",),
+    "replication verify": (
+        "holdfast replication verify photos",
+        "holdfast replication verify photos --content",
+    ),
     "replication resync": ("holdfast replication resync photos",),
     "migrate plan": ("holdfast migrate plan minio", "holdfast migrate plan minio photos docs"),
     "migrate start": (

@@ -1,21 +1,28 @@
-"""`holdfast replication`: shows a bucket's replication backlog and starts a resync."""
+"""`holdfast replication`: shows the state of a bucket's copies, compares them, and starts a resync."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import Annotated
 
 import typer
 
-from node.base.model.quantities import format_duration
 from node.cli import replication_add, responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import decode_response
-from node.cli.terminal_output import make_plain_console, make_text
+from node.cli.replication_report import describe_status, is_copy_complete
+from node.cli.terminal_output import make_plain_console, make_text, print_line
 
-RESYNC_POLL_S = 2.0
-RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
+RESYNC_POLL_S = 1.0
+RESYNC_STALL_TIMEOUT_S = 60.0  # a command stops following a scan that is blocked for this long
 Bucket = Annotated[str, typer.Argument(help="Source bucket.")]
+Content = Annotated[
+    bool,
+    typer.Option(
+        "--content", help="Download every version, and compare its bytes, tags and protection."
+    ),
+]
 
 
 def _replication_url_path(bucket: str) -> str:
@@ -23,48 +30,85 @@ def _replication_url_path(bucket: str) -> str:
 
 
 def _show_status(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> None:
-    """Show the pending versions for each destination, any error, and the progress of a resync."""
+    """Show what is not sent yet, what has failed or is missing, and when each copy was last verified."""
     _print_status(api.request("GET", _replication_url_path(bucket)), as_json)
 
 
-def _start_resync(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> None:
-    """Queue all versions that match the rules but are not replicated, such as older or failed versions.
+def _verify(
+    api: AdminApi, bucket: Bucket, content: Content = False, as_json: AsJson = False
+) -> None:
+    """Compare the bucket with the listing of each destination, and wait for the result.
 
-    Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
+    Exits with code 1 if a copy is incomplete or cannot be compared. Versions that are being sent do not count as
+    missing, unless replication is blocked. The comparison continues if you interrupt this command.
     """
-    response = api.request("POST", f"{_replication_url_path(bucket)}/resync")
-    terminal = make_plain_console()
-    if terminal.is_terminal and not as_json:
-        status = decode_response(responses.ReplicationStatus, response)
-        progressed_at = time.monotonic()
-        with terminal.status("", spinner="line") as line:
-            while _is_resync_busy(status):
-                line.update(make_text(_format_resync_progress(status)))
-                time.sleep(RESYNC_POLL_S)
-                response = api.request("GET", _replication_url_path(bucket))
-                status = decode_response(responses.ReplicationStatus, response)
-                if not status.problem:
-                    progressed_at = time.monotonic()
-                elif time.monotonic() - progressed_at > RESYNC_STALL_TIMEOUT_S:
-                    break  # the resync continues when the remote target recovers
+    started = _start_scan(api, bucket, "verify", content)
+    response = _follow_scan(api, started, _is_scanning)
+    _print_status(response, as_json)
+    begun_s = decode_response(responses.ReplicationStatus, started).resync.begun_s or 0.0
+    status = decode_response(responses.ReplicationStatus, response)
+    if not is_copy_complete(status, since_s=begun_s, content=content):
+        raise typer.Exit(1)
+
+
+def _start_resync(
+    api: AdminApi, bucket: Bucket, content: Content = False, as_json: AsJson = False
+) -> None:
+    """Compare the bucket with its destinations, send whatever they lack, and compare again.
+
+    That includes failed versions, those older than the rules, and those that were deleted at a destination. Shows
+    progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
+    """
+    response = _start_scan(api, bucket, "resync", content)
+    if make_plain_console().is_terminal and not as_json:
+        response = _follow_scan(api, response, _is_resync_busy)
     _print_status(response, as_json)
 
 
-def _is_resync_busy(status: responses.ReplicationStatus) -> bool:
+def _start_scan(api: AdminApi, bucket: str, kind: str, content: bool) -> object:
+    query = (("content", "true"),) if content else ()
+    return api.request("POST", f"{_replication_url_path(bucket)}/{kind}", query=query)
+
+
+def _follow_scan(
+    api: AdminApi, response: object, is_busy: Callable[[responses.ReplicationStatus], bool]
+) -> object:
+    """Returns the status once the scan has ended or stalled. It then continues when the cause is gone."""
+    status = decode_response(responses.ReplicationStatus, response)
+    progressed_at = time.monotonic()
+    with make_plain_console(err=True).status("", spinner="line") as line:
+        while is_busy(status) and time.monotonic() - progressed_at < RESYNC_STALL_TIMEOUT_S:
+            line.update(make_text(_format_progress(status)))
+            time.sleep(RESYNC_POLL_S)
+            response = api.request("GET", _replication_url_path(status.bucket))
+            status, before = decode_response(responses.ReplicationStatus, response), status
+            is_blocked = status.resync.blocked or (status.problem and status.resync.finished_s)
+            if not is_blocked or _count_pending(status) < _count_pending(before):
+                progressed_at = time.monotonic()
+    return response
+
+
+def _is_scanning(status: responses.ReplicationStatus) -> bool:
     """During a migration, a resync lasts until the operator finishes that."""
-    is_done = status.resync.finished_s and not _count_pending_versions(status)
-    return not (is_done or status.migrating)
+    return not (status.resync.finished_s or (status.migrating and status.resync.everything))
 
 
-def _count_pending_versions(status: responses.ReplicationStatus) -> int:
+def _is_resync_busy(status: responses.ReplicationStatus) -> bool:
+    """Does not wait for what clients have written since the resync ended."""
+    since_s = time.time() - (status.resync.finished_s or 0.0)
+    is_sending = any((row.oldest_s or 0.0) > since_s for row in status.destinations if row.waiting)
+    return _is_scanning(status) or (is_sending and not status.migrating)
+
+
+def _count_pending(status: responses.ReplicationStatus) -> int:
     return sum(row.waiting for row in status.destinations)
 
 
-def _format_resync_progress(status: responses.ReplicationStatus) -> str:
-    resync, problem = status.resync, status.problem
+def _format_progress(status: responses.ReplicationStatus) -> str:
+    scan, problem = status.resync, status.resync.blocked or status.problem
     return (
-        f"{resync.seen:,} versions scanned, {resync.lined_up:,} queued, "
-        f"{_count_pending_versions(status):,} pending" + (f": {problem}" if problem else "")
+        f"{scan.seen:,} versions scanned, {scan.lined_up:,} queued, "
+        f"{_count_pending(status):,} pending" + (f": {problem}" if problem else "")
     )
 
 
@@ -72,32 +116,14 @@ def _print_status(response: object, as_json: bool) -> None:
     if as_json:
         print_json(response)
         return
-    status = decode_response(responses.ReplicationStatus, response)
-    terminal = make_plain_console()
-    for row in status.destinations:
-        oldest = f", oldest {format_duration(row.oldest_s)}" if row.waiting else ""
-        terminal.print(f"{row.name}: {row.waiting:,} versions pending{oldest}")
-    if status.problem:
-        terminal.print(f"blocked: {status.problem}")
-    resync = status.resync
-    if resync.begun_s:
-        what = "resync" if resync.everything else "daily scan for pending versions"
-        state = "finished" if resync.finished_s else "in progress"
-        terminal.print(
-            f"{what} {state}: {resync.seen:,} versions scanned, {resync.lined_up:,} queued"
-        )
-    if status.migrating:
-        terminal.print(
-            "The bucket is being migrated, and what is not copied yet is not counted. "
-            + (
-                "The resync repeats until the migration is finished."
-                if resync.everything and not resync.finished_s
-                else f"To replicate the copies, run `holdfast replication resync {status.bucket}`."
-            )
-        )
+    for line in describe_status(
+        decode_response(responses.ReplicationStatus, response), time.time()
+    ):
+        print_line(line)
 
 
 COMMANDS: dict[str, Command] = replication_add.COMMANDS | {
     "status": _show_status,
+    "verify": _verify,
     "resync": _start_resync,
 }

@@ -72,6 +72,7 @@ class Bucket(Struct, frozen=True, kw_only=True):
     quota_bytes: int = 0
     quota_objects: int = 0
     public: bool | None = None
+    copy_gap: str = ""
 
 
 class BucketCopies(Struct, frozen=True, kw_only=True):
@@ -337,6 +338,33 @@ class DeclarationPage(Struct, frozen=True, kw_only=True):
     version: int
     entities: dict[str, dict[str, object]]
     next_after: str
+
+
+class VersionDifference(Struct, frozen=True, kw_only=True):
+    kind: str
+    key: str
+    version_id: str
+    detail: str = ""
+
+
+class DestinationBacklog(Struct, frozen=True, kw_only=True):
+    name: str
+    waiting: int = 0
+    oldest_s: float | None = None
+    verified_s: float | None = None
+    content_verified_s: float | None = None
+    present: int = 0
+    missing: int = 0
+    unsent: int = 0
+    failed: int = 0
+    different: int = 0
+    superseded: int = 0
+    expired: int = 0
+    excluded: int = 0
+    examples: tuple[VersionDifference, ...] = ()
+    is_bucket_absent: bool = False
+    failure_reason: str = ""
+    problem: str = ""
 
 
 class Group(Struct, frozen=True, kw_only=True):
@@ -636,15 +664,12 @@ class ReplicationSetup(Struct, frozen=True, kw_only=True):
     policy_actions: tuple[str, ...] = ()
 
 
-class DestinationBacklog(Struct, frozen=True, kw_only=True):
-    name: str
-    waiting: int = 0
-    oldest_s: float | None = None
-
-
 class ResyncProgress(Struct, frozen=True, kw_only=True):
     begun_s: float | None = None
     everything: bool = False
+    content: bool = False
+    checking: bool = False
+    blocked: str = ""
     seen: int = 0
     lined_up: int = 0
     finished_s: float | None = None

@@ -304,6 +304,12 @@ class FakeClusterView:
         there = models.DestinationBacklog(name="default/there", waiting=3, oldest_s=60.0)
         return models.ReplicationStatus(bucket=bucket, destinations=(there,))
 
+    async def start_comparison(
+        self, bucket: str, *, send: bool, content: bool, deadline: float
+    ) -> models.ReplicationStatus:
+        self.asked.append(("resync" if send else "verify", bucket))
+        return await self.replication_status(bucket, deadline=deadline)
+
     def list_own_targets(self) -> list[str]:
         return ["own"]
 

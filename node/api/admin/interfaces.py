@@ -190,6 +190,11 @@ class ReplicationView(Protocol):
     async def replication_status(self, bucket: str, *, deadline: float) -> ReplicationStatus:
         """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
 
+    async def start_comparison(
+        self, bucket: str, *, send: bool, content: bool, deadline: float
+    ) -> ReplicationStatus:
+        """Starts comparing the bucket with its destinations. With `send`, they get what they lack."""
+
 
 class ReplicationTargetControl(Protocol):
     def list_own_targets(self) -> list[str]:

@@ -8,6 +8,7 @@ from node.app.builders.data_path import DataPath
 from node.app.core import ProcessCore
 from node.app.siblings import Siblings
 from node.cluster.drives.dispatcher import QUEUED_DRIVE_S
+from node.migration.source_lister import SourceLister
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.observe.log import get_logger
 from node.services.jobs.client_load import ClientLoad
@@ -16,11 +17,12 @@ from node.services.jobs.repair_pause import RepairPauseFlag
 from node.services.jobs.scheduler import JobScheduler
 from node.services.objects.store import ObjectStore
 from node.services.rebalance.key_mover import KeyMover
+from node.services.remote_s3.client import RemoteTargets
 from node.services.repair.queue.pages import QueuePageRepairer
 from node.services.repair.rebuild.ranges import RangeRebuilder
 from node.services.repair.scan.ranges import RangeScanner
 from node.services.repair.tombstones.ranges import TombstoneRangeHandler
-from node.services.replication.resync import search_range
+from node.services.replication.comparison_ranges import RangeComparer
 
 
 def build_scheduler(
@@ -43,7 +45,11 @@ def build_scheduler(
 
 
 def register_range_handlers(
-    core: ProcessCore, path: DataPath, objects: ObjectStore, scheduler: JobScheduler
+    core: ProcessCore,
+    path: DataPath,
+    objects: ObjectStore,
+    targets: RemoteTargets,
+    scheduler: JobScheduler,
 ) -> None:
     """Lets this process run the key ranges of the jobs in node.app.maintenance."""
     cluster, repairer, writer, buckets = path.cluster, path.repairer, path.writer, path.buckets
@@ -71,4 +77,5 @@ def register_range_handlers(
     )
     job.handle_ranges(mover.run_range)
     job = scheduler.job("resync")
-    job.handle_ranges(partial(search_range, objects, job))
+    open_lister = partial(SourceLister, versioned=True)
+    job.handle_ranges(RangeComparer(objects, targets, open_lister, job).search_range)

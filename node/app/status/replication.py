@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import asdict
+
 from node.api.admin import models
 from node.app.maintenance import Maintenance
 from node.app.status.exchange import StatusExchange
@@ -11,7 +13,10 @@ from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.reports import NodeReport
 from node.base.errors import CodedError
 from node.base.model.buckets import MIGRATION
-from node.base.model.replication import REPLICATION, parse_stored_rules
+from node.base.model.replication import REPLICATION
+from node.base.model.replication_findings import DestinationReport
+from node.services.replication.backlog import QueuedVersions
+from node.services.replication.resync import name_scan
 
 
 class ReplicationReporter:
@@ -20,8 +25,23 @@ class ReplicationReporter:
 
     async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
         maintenance = require_maintenance(self._node)
-        reason = find_blocked_reason(self._exchange.reports_of_online_nodes())
-        return await fetch_replication_status(maintenance, bucket, reason, deadline=deadline)
+        reports = self._exchange.reports_of_online_nodes()
+        reason = find_blocked_reason(reports)
+        status = await fetch_replication_status(maintenance, bucket, reason, deadline=deadline)
+        runs = (run for report in reports.values() for run in report.jobs or ())
+        blocked = max((run.blocked for run in runs if run.subject == name_scan(bucket)), default="")
+        if maintenance.engine.scheduler.controls.is_paused("resync"):
+            blocked = "the job is paused; run `holdfast jobs resume resync`"
+        resync = status.resync.model_copy(update={"blocked": blocked})
+        return status.model_copy(update={"resync": resync})
+
+    async def start_comparison(
+        self, bucket: str, *, send: bool, content: bool, deadline: float
+    ) -> models.ReplicationStatus:
+        await self.replication_status(bucket, deadline=deadline)  # fails without rules
+        resync = require_maintenance(self._node).resync
+        await resync.request_scan(bucket, send=send, content=content, deadline=deadline)
+        return await self.replication_status(bucket, deadline=deadline)
 
 
 async def fetch_replication_status(
@@ -34,17 +54,15 @@ async def fetch_replication_status(
             "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
         )
     queued = await maintenance.replication_backlog.count_queued(bucket, deadline=deadline)
-    names = {rule.destination for rule in parse_stored_rules(info.settings[REPLICATION])}
-    now_s = maintenance.engine.cluster.clock.now()
-    destinations = []
-    for name in sorted(names | queued.keys()):
-        waiting, oldest_s = 0, None
-        if name in queued:
-            waiting, oldest_s = len(queued[name].versions), max(now_s - queued[name].oldest_s, 0.0)
-        destinations.append(
-            models.DestinationBacklog(name=name, waiting=waiting, oldest_s=oldest_s)
-        )
-    scan = await maintenance.engine.resync_scans.read(bucket, deadline=deadline)
+    engine = maintenance.engine
+    # The scan is read first: once it has finished, the reports have its result.
+    scan = await engine.resync_scans.read(bucket, deadline=deadline)
+    reports = await engine.replication_reports.read(info, deadline=deadline)
+    now_s = engine.cluster.clock.now()
+    destinations = [
+        _describe_destination(name, queued.get(name), reports.get(name, DestinationReport()), now_s)
+        for name in sorted(reports.keys() | queued.keys())
+    ]
     return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),
@@ -53,10 +71,37 @@ async def fetch_replication_status(
         resync=models.ResyncProgress(
             begun_s=scan.begun_s or None,
             everything=scan.everything,
+            content=scan.content,
+            checking=scan.is_running and scan.queued_s > 0,
             seen=scan.seen,
             lined_up=scan.lined_up,
             finished_s=scan.finished_s or None,
         ),
+    )
+
+
+def _describe_destination(
+    name: str, queued: QueuedVersions | None, report: DestinationReport, now_s: float
+) -> models.DestinationBacklog:
+    found = report.findings
+    return models.DestinationBacklog(
+        name=name,
+        waiting=len(queued.versions) if queued else 0,
+        oldest_s=max(now_s - queued.oldest_s, 0.0) if queued else None,
+        verified_s=report.verified_s or None,
+        content_verified_s=report.content_verified_s or None,
+        present=found.present,
+        missing=found.missing,
+        unsent=found.unsent,
+        failed=report.failed,
+        different=found.different,
+        superseded=found.superseded,
+        expired=found.expired,
+        excluded=found.excluded,
+        examples=tuple(models.VersionDifference(**asdict(one)) for one in found.examples),
+        is_bucket_absent=found.is_bucket_absent,
+        failure_reason=report.failure_reason if report.failed else "",
+        problem=report.error,
     )
 
 

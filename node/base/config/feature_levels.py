@@ -31,4 +31,5 @@ STUBS = 8  # records that move to another erasure set before their data
 RANGE_COMPARISON = 8  # any node compares a key range with a replication target
 PLACEHOLDERS = 8  # records of migrating versions whose data is still at the source
 LARGE_COLD = 8  # objects above 5 GiB in cold storage
+TWO_WAY_REPLICATION = 8  # rules with ReplicaModifications or DeleteReplication
 NEWEST = 8

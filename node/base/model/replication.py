@@ -21,6 +21,7 @@ from iam.sized_cache import parsed_text_cache
 from node.base.errors import CodedError
 from node.base.model.config_xml import child_text, invalid_argument_error, malformed_xml_error
 from node.base.model.encryption import METHOD, SseMethod
+from node.base.model.replication_findings import Findings
 from node.base.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_timestamp_us
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
@@ -35,6 +36,7 @@ LATE = " late"  # suffix of the version in an event: newer versions may have arr
 _ARRIVING = "replica"  # annotation with the content of REPLICA_HEADER, until the commit
 _IS_REPLICA = "is_replica"  # annotation of a replica that has destinations of its own
 _EXACT = " exact"
+_MAX_IDS = 8  # for each destination, which stores a version again each time that it is resent
 _REMOTE_IDS = "replica_ids"  # annotation: the ids that destinations assigned to the version
 _BUCKET = re.compile(
     r"arn:[a-z-]+:s3:([A-Za-z0-9_-]{0,80}):[0-9]*:([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])"
@@ -63,10 +65,13 @@ class ReplicationFilter:
     def uses_tags(self) -> bool:
         return bool(self.tags or self.not_tags)
 
+    def matches_key(self, key: str) -> bool:
+        return key.startswith(self.prefix) and not key.startswith(self.not_prefixes)
+
     def matches(self, key: str, record: Record) -> bool:
         if record.kind != RecordKind.OBJECT and self.uses_tags:
             return False  # a delete marker has no tags
-        if not key.startswith(self.prefix) or key.startswith(self.not_prefixes):
+        if not self.matches_key(key):
             return False
         return self.tags <= record.tags.items() and self.not_tags.isdisjoint(record.tags.items())
 
@@ -81,6 +86,8 @@ class ReplicationRule:
     markers: bool = False  # replicate delete markers
     kms: bool = False  # replicate SSE-KMS objects
     existing: bool = False  # replicate objects that predate the rule
+    modifications: bool = False  # replicate changes that clients make to replicas
+    deletes: bool = False  # replicate deletes by version id
 
     def should_replicate(self, record: Record) -> bool:
         """Returns whether the rule replicates a version that matches its filter."""
@@ -100,6 +107,12 @@ def parse_stored_destinations(text: str) -> tuple[str, ...]:
     """Returns the destinations of a stored configuration, including those of disabled rules."""
     rules = (_parse_rule(element)[1] for element in fromstring(text).findall("{*}Rule"))
     return tuple(sorted({rule.destination for rule in rules}))
+
+
+def needs_two_way_support(document: Element) -> bool:
+    """Returns whether a rule, even a disabled one, has an option that release 0.3.0 refuses or ignores."""
+    rules = (_parse_rule(element)[1] for element in document.findall("{*}Rule"))
+    return any(rule.modifications or rule.deletes for rule in rules)
 
 
 def parse_rules(document: Element) -> tuple[ReplicationRule, ...]:
@@ -148,6 +161,10 @@ def _parse_rule(element: Element) -> tuple[bool, ReplicationRule, bool]:
         markers=markers,
         kms=_is_status_enabled(element, "SourceSelectionCriteria/{*}SseKmsEncryptedObjects"),
         existing=_is_status_enabled(element, "ExistingObjectReplication"),
+        modifications=_is_status_enabled(
+            element, "SourceSelectionCriteria/{*}ReplicaModifications"
+        ),
+        deletes=_is_status_enabled(element, "DeleteReplication"),
     )
     return _is_status_enabled(element), rule, filter_element is not None
 
@@ -187,7 +204,6 @@ def _parse_tags(element: Element) -> frozenset[tuple[str, str]]:
 
 def _reject_unsupported_options(element: Element) -> None:
     for path, name in (
-        ("SourceSelectionCriteria/{*}ReplicaModifications", "ReplicaModifications"),
         ("Destination/{*}ReplicationTime", "ReplicationTime"),
         ("Destination/{*}Metrics", "Metrics"),
     ):
@@ -236,6 +252,25 @@ def find_destinations(settings: Mapping[str, str], key: str, record: Record) -> 
     return [destination for destination, wanted in found.items() if wanted]
 
 
+def find_deciding_rules(
+    settings: Mapping[str, str], key: str, record: Record
+) -> dict[str, ReplicationRule]:
+    """Returns the rule for a change or a deletion of a stored version, by destination.
+
+    A destination that the version was sent to keeps its rule, although the version's tags no longer match it.
+    """
+    rules = parse_stored_rules(settings[REPLICATION]) if REPLICATION in settings else ()
+    found: dict[str, ReplicationRule] = {}
+    for rule in rules:
+        if rule.filter.matches(key, record):
+            found.setdefault(rule.destination, rule)
+    for name in destination_states(record).keys() - found.keys():
+        for rule in rules:
+            if rule.destination == name and rule.filter.matches_key(key):
+                found.setdefault(name, rule)
+    return found
+
+
 def destination_states(record: Record) -> dict[str, ReplicationState]:
     """Returns the state by destination, or {} for a version that was never marked."""
     text = record.system.get(REPLICATION, "")
@@ -271,14 +306,34 @@ def with_destination_states(record: Record, changes: Mapping[str, ReplicationSta
     return records.replace(record, system={**record.system, **origin, REPLICATION: text})
 
 
+def without_destination_state(record: Record, destination: str) -> Record:
+    """Returns a replica as if it had never been marked for the destination."""
+    states = destination_states(record).items()
+    text = " ".join(f"{name}={state}" for name, state in states if name != destination)
+    system = {**record.system, REPLICATION: text or ReplicationState.REPLICA.value}
+    return records.replace(record, system=system)
+
+
 def version_ids_by_destination(record: Record) -> dict[str, str]:
+    """Returns the id of the last copy at each destination that assigns its own ids."""
     return dict(parse_qsl(record.system.get(_REMOTE_IDS, "")))
+
+
+def all_version_ids_at(record: Record, destination: str) -> tuple[str, ...]:
+    """Returns the ids of the copies at a destination, oldest first."""
+    pairs = parse_qsl(record.system.get(_REMOTE_IDS, ""))
+    return tuple(version_id for name, version_id in pairs if name == destination)
 
 
 def with_destination_version_id(record: Record, destination: str, version_id: str) -> Record:
     if not version_id:
         return record
-    text = urlencode(version_ids_by_destination(record) | {destination: version_id})
+    others = [one for one in parse_qsl(record.system.get(_REMOTE_IDS, "")) if one[0] != destination]
+    ids = [
+        *(one for one in all_version_ids_at(record, destination) if one != version_id),
+        version_id,
+    ]
+    text = urlencode([*others, *((destination, one) for one in ids[-_MAX_IDS:])])
     return records.replace(record, system={**record.system, _REMOTE_IDS: text})
 
 
@@ -321,11 +376,15 @@ class ReplicaOrigin:
     def check_clock_skew(self, now_s: float) -> None:
         """Raises InvalidArgument for a timestamp in the future, which later versions could never supersede."""
         latest_s = max(sort_key_timestamp_us(self.version_id) / 1e6, self.mtime_ns / 1e9)
-        if latest_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
-            raise invalid_argument_error(
-                "The version's timestamp is in the future. Check that the clocks of both "
-                "clusters are synchronized."
-            )
+        check_not_in_future(latest_s, now_s)
+
+
+def check_not_in_future(time_s: float, now_s: float) -> None:
+    if time_s > now_s + MAX_REPLICA_CLOCK_SKEW_S:
+        raise invalid_argument_error(
+            "The version's timestamp is in the future. Check that the clocks of both "
+            "clusters are synchronized."
+        )
 
 
 def parse_replica_header(text: str) -> ReplicaOrigin:
@@ -367,6 +426,10 @@ class ResyncProgress(msgspec.Struct, frozen=True):
     Times are wall-clock, and 0 until reached. `everything` includes failed versions and those that predate the
     rules. `seen` and `lined_up` count the versions scanned and queued. `repeats` means that a migration may have
     copied versions behind the cursor.
+
+    A scan is also a comparison, with `content` of the bytes too. `findings` covers the keys before the cursor, by
+    destination; it is None if the comparison has to begin at the first key, because a node of 0.3.0 has dropped it.
+    A resync that has queued versions sets `queued_s`, waits for them, and ends with a pass that only compares.
     """
 
     begun_s: float = 0.0
@@ -377,6 +440,13 @@ class ResyncProgress(msgspec.Struct, frozen=True):
     lined_up: int = 0
     finished_s: float = 0.0
     repeats: bool = False
+    content: bool = False
+    findings: dict[str, Findings] | None = None
+    pass_begun_s: float = 0.0
+    known_failures: dict[str, int] = {}  # `new_failures` of each report when the pass began
+    queued_s: float = 0.0
+    retry_s: float = 0.0  # when to repeat a finished scan whose comparison was incomplete
+    retry_resync: bool = False
 
     @property
     def is_running(self) -> bool:

@@ -63,6 +63,8 @@ CODES = {
         "give the rule another destination or delete it; or list each account that may write there in "
         "HOLDFAST_REMOTE_BUCKET_OWNERS, as TARGET/BUCKET=ACCOUNT, and restart the nodes",
     ),
+    "ReplicationIncomplete": Definition("warning", "remove the cause, and run `holdfast replication resync BUCKET`"),
+    "ReplicationUnverified": Definition("warning", "remove that cause, and run `holdfast replication verify BUCKET`"),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"

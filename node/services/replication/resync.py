@@ -1,163 +1,132 @@
-"""Scans replicated buckets for versions that are pending replication but not queued, and queues them.
+"""Scans each replicated bucket, compares it with its destinations, and queues what has to be sent (decision 0078).
 
-The record of a version has its replication status, so a scan recovers events that a full outbox rejected or that a
-crash lost. A scan runs every RESYNC_INTERVAL_S and after each rejection. An operator can request one that includes
-failed versions and those that predate the rules. All nodes search key ranges for candidates. The leader node queues
-them, and stores the cursor, so another node can resume the scan. It waits while one of the bucket's targets has a long
-backlog, which leaves capacity for client writes. The scans of other buckets continue.
+A scan runs every RESYNC_INTERVAL_S, on request, and after a full outbox has rejected an event. It always queues the
+versions that are pending, which recovers lost events. A resync also sends what a destination lacks, waits for it, and
+compares again.
 
-A scan sees only the versions that are stored here. While a migration fills the bucket, a requested scan therefore
-repeats, and it ends with a pass that began after the migration.
+All nodes compare key ranges. The leader node queues the results and stores the cursor, so another node can resume the
+scan. It waits while one of the bucket's targets has a long backlog, which leaves capacity for client writes. The scans
+of other buckets continue.
+
+A scan sees only the versions that are stored here. While a migration fills the bucket, a resync therefore repeats, and
+it ends with a pass that began after the migration.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
 import msgspec
 
-from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost, Shed, Undecided
+from node.base.config.feature_levels import RANGE_COMPARISON
+from node.base.errors import DeadlineExceeded, HoldfastError, NoSuchBucket, Shed
 from node.base.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.base.model.buckets import BucketInfo
-from node.base.model.listings import ListedVersion
 from node.base.model.operation_pairs import Operation, must_wait
-from node.base.model.replication import (
-    NOT_REPLICATED,
-    REPLICATION,
-    ReplicationState,
-    ResyncProgress,
-    destination_states,
-    find_destinations,
-    parse_stored_rules,
-    with_destination_states,
-)
-from node.base.model.versions import AT_SOURCE
+from node.base.model.replication import REPLICATION, ResyncProgress
+from node.base.model.replication_findings import DestinationReport, Findings
 from node.base.protocol import epoch as ep
-from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.events.event_delivery import DeliveryJob
 from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import Progress
-from node.services.object_jobs.bucket_ranges import (
-    REQUEST_PAGES,
-    BucketRange,
-    list_buckets_with_setting,
-    list_range_page,
-    plan_bucket_range,
-)
+from node.services.object_jobs.bucket_ranges import BucketRange, list_buckets_with_setting
 from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import RemoteTargets
+from node.services.replication.backlog import ReplicationBacklogCounter
+from node.services.replication.comparison import Destination
+from node.services.replication.comparison_content import ComparisonPaused
+from node.services.replication.comparison_listing import probe_destination
+from node.services.replication.comparison_ranges import (
+    REMOTE_ERRORS,
+    SearchResult,
+    describe_failure,
+    list_destinations,
+)
 from node.services.replication.outbox import target_of
+from node.services.replication.reports import ReportMonitor, ReportStore, store_delivery_failures
 from node.services.replication.resync_progress import PREFIX, ResyncScanStore
+from node.services.replication.resync_queueing import KeyQueuer
+from node.services.replication.resync_ranges import ScanInterrupted, ScanRanges
 
-MAX_RESYNC_BACKLOG = 2000  # a scan pauses while this many versions are queued for its targets
+MAX_RESYNC_BACKLOG = 10_000  # a scan pauses while this many versions are queued for its targets
 RESYNC_INTERVAL_S = 86400.0
 RESYNC_RUN_S = 40.0
-RESYNC_CONCURRENCY = 8
-RESYNC_BATCH_KEYS = 250  # a result ends with the page that reaches this many candidates
+RESYNC_CONCURRENCY = 16
 RESYNC_WAIT_S = 0.5  # between checks of a long backlog
 # The pause between passes grows with the bucket, so that a migration of weeks is not scanned all the time.
 RESYNC_REPEAT_S, RESYNC_REPEAT_VERSIONS_PER_S = 60.0, 200
+# So does the pause before a comparison that met an outage is repeated, and also with the length of the outage.
+RESYNC_RETRY_S, RESYNC_RETRY_VERSIONS_PER_S = 300.0, 50
+STALLED_QUEUE_S = 60.0  # after which a resync stops waiting for its versions, and compares
 _QUEUE_IS_LONG = "waiting for queued versions to be delivered"
-
-
-class _SearchRequest(msgspec.Struct, frozen=True):
-    keys: BucketRange
-    everything: bool
-
-
-class _SearchResult(msgspec.Struct):
-    """`candidates` has the ids of the versions that may need to be queued, by key and newest first."""
-
-    seen: int
-    candidates: dict[str, list[str]]
-    rest: BucketRange | None
-
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode_request = msgspec.msgpack.Decoder(_SearchRequest).decode
-_decode_result = msgspec.msgpack.Decoder(_SearchResult).decode
-
-
-class _ScanInterrupted(HoldfastError):
-    """Ends a run of ranges, which the next run continues."""
 
 
 class _AwaitsMigration(HoldfastError):
     """The scan has passed all that is copied so far."""
 
 
-@dataclass(slots=True)
-class _ScanRanges:
-    """Plans the ranges of one bucket's scan. `enqueue` returns how many of the candidates it queued."""
+def name_scan(bucket: str) -> str:
+    """Returns the subject under which the job reports the bucket's scan."""
+    return f"resync of {bucket}"
 
-    cluster: Cluster
-    scans: ResyncScanStore
-    bucket: str
-    scan: ResyncProgress
-    progress: Progress
-    enqueue: Callable[[dict[str, list[str]]], Awaitable[int]]
 
-    async def plan_range(self, cursor: BucketRange) -> tuple[bytes, BucketRange | None]:
-        keys = await plan_bucket_range(self.cluster, cursor)
-        following = BucketRange(self.bucket, after=keys.until) if keys.until else None
-        return _encode(_SearchRequest(keys, self.scan.everything)), following
-
-    async def record_result(self, request: bytes, result: bytes) -> bytes | None:
-        found = _decode_result(result)
-        queued = await self.enqueue(found.candidates)
-        seen, lined_up = self.scan.seen + found.seen, self.scan.lined_up + queued
-        self.scan = msgspec.structs.replace(self.scan, seen=seen, lined_up=lined_up)
-        self.progress.add(found.seen)
-        if found.rest is None:
-            return None
-        return _encode(_SearchRequest(found.rest, self.scan.everything))
-
-    async def save_cursor(self, cursor: BucketRange) -> None:
-        await self.store_scan(key=cursor.after, version="")
-
-    async def store_scan(self, **changes: object) -> None:
-        deadline = self.cluster.clock.monotonic() + REPLICATION_OPEN_S
-        if (await self.scans.read(self.bucket, deadline=deadline)).begun_s != self.scan.begun_s:
-            raise _ScanInterrupted("a new scan was requested")
-        self.scan = msgspec.structs.replace(self.scan, **changes)
-        await self.scans.save(self.bucket, self.scan, deadline=deadline)
+def _find_due_s(scan: ResyncProgress) -> float:
+    """Returns when the bucket is to be scanned, which is in the past while a scan runs."""
+    return min(scan.retry_s or math.inf, scan.finished_s + RESYNC_INTERVAL_S)
 
 
 class ResyncJob:
-    """Finds versions that still need replication and queues them again."""
+    """Coordinates the scans of all buckets on the leader node."""
 
     def __init__(
         self,
-        cluster: Cluster,
         objects: ObjectStore,
+        targets: RemoteTargets,
         scans: ResyncScanStore,
+        reports: ReportStore,
         lister: KeyLister,
         delivery: DeliveryJob,
+        backlog: ReplicationBacklogCounter,
         job: JobHandle,
         log: Log,
     ) -> None:
-        self._cluster = cluster
-        self._clock = cluster.clock
+        self._cluster = objects.cluster
+        self._clock = objects.cluster.clock
         self._objects = objects
+        self._targets = targets
         self._scans = scans
+        self._reports = reports
         self._lister = lister
         self._delivery = delivery
+        self._backlog = backlog
         self._job = job
         self._log = log
+        self._queuer = KeyQueuer(objects, log)
+        self.monitor = ReportMonitor(reports, objects.buckets, lister, self._clock)
         self._next_run_at = self._searches_at = 0.0
         self._request_count = -1  # when the scans were last listed
-        self._finished: dict[str, tuple[int, float]] = {}  # document version and time, by bucket
+        self._finished: dict[
+            str, tuple[int, float]
+        ] = {}  # document version and due time, by bucket
         self._running: dict[str, None] = {}  # buckets, in turn
         self._pauses: dict[str, tuple[float, float]] = {}  # by bucket: which scan, and until when
+        self._shortest_queues: dict[
+            str, tuple[int, float]
+        ] = {}  # by bucket: length, and since when
         self._next_due_s = 0.0  # wall clock
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
+
+    async def request_scan(
+        self, bucket: str, *, send: bool, content: bool, deadline: float
+    ) -> None:
+        await self._scans.start_scan(bucket, everything=send, content=content, deadline=deadline)
+        self._next_run_at = 0.0
 
     async def run_once(self) -> None:
         """Starts ranges for at most RESYNC_RUN_S. When idle, checks every RESYNC_POLL_INTERVAL_S."""
@@ -166,27 +135,30 @@ class ResyncJob:
             return
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
-            await rescan_after_outbox_overflow(self._objects, self._scans)
+            await store_delivery_failures(self._objects, self._scans, self._reports)
             if not self._cluster.is_leader():
                 self._request_count = -1
+                self.monitor.clear()
                 for bucket in list(self._running):
                     self._drop_running_scan(bucket)
-            elif not self._job.paused:
+                return
+            if not self._job.paused:
                 await self._start_initial_scans()
-                await self._find_running_scans()
-                if await self._run_scans(now + RESYNC_RUN_S):
-                    self._next_run_at = 0.0
+            await self._follow_changes()
+            if await self._run_scans(now + RESYNC_RUN_S):
+                self._next_run_at = 0.0
         except HoldfastError as error:
             self._log.warning("resync blocked", reason=str(error))
             for bucket in islice(self._running, 1):
                 self._track(bucket).blocked = str(error)
 
     def _track(self, bucket: str, done: int = 0) -> Progress:
-        return self._job.track(f"resync of {bucket}", done=done)
+        return self._job.track(name_scan(bucket), done=done)
 
     def _drop_running_scan(self, bucket: str) -> None:
         del self._running[bucket]
         self._pauses.pop(bucket, None)
+        self._shortest_queues.pop(bucket, None)
         self._track(bucket).finish()
 
     async def _start_initial_scans(self) -> None:
@@ -202,39 +174,47 @@ class ResyncJob:
                     await self._scans.start_scan(bucket, everything=False, deadline=deadline)
         self._searches_at, self._request_count = now + RESYNC_INTERVAL_S, -1
 
-    async def _find_running_scans(self) -> None:
-        """Lists the scans if one was started or is due, and reads those that changed."""
+    async def _follow_changes(self) -> None:
+        """Lists the scans and reports if one has changed or is due, and reads those that changed."""
+        await self.monitor.follow_rule_changes()
         count = await self._scans.read_request_count(deadline=self._new_deadline())
         if count == self._request_count and self._clock.now() < self._next_due_s:
             return
         finished = {}
         async for entry in self._lister.scan_system_bucket(PREFIX, self._new_deadline):
             bucket, version = entry.key.decode().removeprefix(PREFIX), ep.epoch_number(entry.epoch)
-            known_version, finished_s = self._finished.get(bucket, (0, 0.0))
+            known_version, due_s = self._finished.get(bucket, (0, 0.0))
             if known_version != version and bucket not in self._running:
-                async with self._job.step():
-                    scan = await self._scans.read(bucket, deadline=self._new_deadline())
-                finished_s = scan.finished_s
-            if bucket not in self._running and self._clock.now() < finished_s + RESYNC_INTERVAL_S:
-                finished[bucket] = version, finished_s
+                scan = await self._scans.read(bucket, deadline=self._new_deadline())
+                due_s = _find_due_s(scan)
+            if bucket not in self._running and self._clock.now() < due_s:
+                finished[bucket] = version, due_s
             else:
                 self._running.setdefault(bucket)
-        oldest_s = min((finished_s for _, finished_s in finished.values()), default=math.inf)
+        # Such as a target that has a new address.
+        for bucket in await self.monitor.read_changed():
+            if finished.pop(bucket, None):
+                await self._scans.start_scan(
+                    bucket, everything=False, deadline=self._new_deadline()
+                )
+                self._running[bucket] = None
+        self._next_due_s = min((due_s for _, due_s in finished.values()), default=math.inf)
         self._finished, self._request_count = finished, count
-        self._next_due_s = oldest_s + RESYNC_INTERVAL_S
 
     async def _run_scans(self, until: float) -> bool:
         """Returns whether more work is ready."""
         blocked = 0
         for bucket in list(self._running):
-            if self._clock.monotonic() >= until or self._job.paused:
+            if self._job.paused:
+                return False
+            if self._clock.monotonic() >= until:
                 break
             self._running[bucket] = self._running.pop(bucket)  # the others go first next time
             try:
-                if await self._continue_scan(bucket, until):
+                if (due_s := await self._continue_scan(bucket, until)) is not None:
                     self._drop_running_scan(bucket)
-                    self._next_due_s = min(self._next_due_s, self._clock.now() + RESYNC_INTERVAL_S)
-            except _ScanInterrupted:
+                    self._next_due_s = min(self._next_due_s, due_s)
+            except (ScanInterrupted, ComparisonPaused):
                 continue
             except _AwaitsMigration:
                 blocked += 1
@@ -243,18 +223,22 @@ class ResyncJob:
                 blocked += 1
         return len(self._running) > blocked
 
-    async def _continue_scan(self, bucket: str, until: float) -> bool:
-        """Starts the bucket's scan if it is due, and returns whether it has finished. Raises Shed if it must wait."""
+    async def _continue_scan(self, bucket: str, until: float) -> float | None:
+        """Starts the bucket's scan if it is due. Returns when the next is due, or None until this one has finished.
+
+        Raises Shed if it must wait.
+        """
         info = await self._get_replicated_bucket(bucket)
         if info is None:
+            await self._reports.delete(bucket, deadline=self._new_deadline())
             await self._scans.delete(bucket, deadline=self._new_deadline())
-            return True
+            return math.inf
+        scan = await self._scans.read(bucket, deadline=self._new_deadline())
+        if not scan.is_running and self._clock.now() < _find_due_s(scan):
+            return _find_due_s(scan)
         if not self._has_queue_capacity(info):
             raise Shed(_QUEUE_IS_LONG)
-        scan = await self._scans.read(bucket, deadline=self._new_deadline())
         if not scan.is_running:
-            if self._clock.now() - scan.finished_s < RESYNC_INTERVAL_S:
-                return True
             deadline = self._new_deadline()
             scan = await self._scans.start_scan(bucket, everything=False, deadline=deadline)
         if must_wait(Operation.REPLICATION, info.settings) and scan.everything:
@@ -262,23 +246,108 @@ class ResyncJob:
             if begun_s == scan.begun_s and self._clock.monotonic() < resumes_at:
                 raise _AwaitsMigration()
             scan = msgspec.structs.replace(scan, repeats=True)
-        if not (scan.key or scan.version):
-            scan = msgspec.structs.replace(scan, seen=0)
-        progress = self._track(bucket)
+        if scan.queued_s and scan.findings is None and await self._is_delivering(bucket, scan):
+            return None
+        ranges = await self._prepare_ranges(info, scan, until)
+        start = BucketRange(bucket, after=ranges.scan.key, after_version=ranges.scan.version)
+        can_all_compare = self._cluster.supports_feature_level(RANGE_COMPARISON)
+        nodes = None if can_all_compare else (self._cluster.me,)
+        if not await self._job.run_ranges(ranges, start, until=until, nodes=nodes):
+            return None
+        return await self._finish_pass(info, ranges)
+
+    async def _prepare_ranges(
+        self, info: BucketInfo, scan: ResyncProgress, until: float
+    ) -> ScanRanges:
+        names, findings = list_destinations(info.settings), scan.findings
+        if findings is None or sorted(findings) != names:
+            reports = await self._reports.read(info, deadline=self._new_deadline())
+            findings = {name: Findings() for name in names}
+            scan = msgspec.structs.replace(
+                scan,
+                key="",
+                version="",
+                seen=0,
+                pass_begun_s=self._clock.now(),
+                known_failures={name: one.new_failures for name, one in reports.items()},
+            )
+        reachable = [
+            destination
+            for name, found in findings.items()
+            if not found.error and (destination := await self._probe(name, found))
+        ]
+        progress = self._track(info.name)
         progress.done, progress.blocked = scan.seen, ""
-        enqueue = partial(self._enqueue_candidates, info, scan.everything, until)
-        ranges = _ScanRanges(self._cluster, self._scans, bucket, scan, progress, enqueue)
-        start = BucketRange(bucket, after=scan.key, after_version=scan.version)
-        if not await self._job.run_ranges(ranges, start, until=until):
-            return False
+        enqueue = partial(self._enqueue_candidates, info, until)
+        return ScanRanges(
+            self._objects, self._scans, info.name, scan, findings, reachable, progress, enqueue
+        )
+
+    async def _probe(self, name: str, findings: Findings) -> Destination | None:
+        """Returns None, and notes the error, if the destination cannot be listed."""
+        target, _, bucket = name.partition("/")
+        for is_last_try in (False, True):
+            try:
+                remote = self._targets.open_bucket(target, bucket, row="ask_source")
+                destination = await probe_destination(name, remote)
+            except (*REMOTE_ERRORS, DeadlineExceeded) as error:
+                if is_last_try:
+                    findings.add(describe_failure(error))
+            else:
+                findings.is_bucket_absent |= destination.is_absent
+                return destination
+        return None
+
+    async def _finish_pass(self, info: BucketInfo, ranges: ScanRanges) -> float | None:
+        ranges.add_up_results(None)
+        await ranges.require_not_replaced()
+        scan, findings = ranges.scan, ranges.findings
+
+        def publish(name: str, report: DestinationReport) -> DestinationReport:
+            later = max(report.new_failures - scan.known_failures.get(name, 0), 0)
+            report = report.with_scan(findings[name], scan.pass_begun_s, content=scan.content)
+            return msgspec.structs.replace(report, new_failures=later)
+
+        await self._reports.update(info, publish, deadline=self._new_deadline())
+        reports = await self.monitor.read_bucket(info.name)
+        end = partial(ranges.store_scan, key="", version="", findings=None)
+        errors = [found for found in findings.values() if found.error]
         if scan.repeats:
-            await ranges.store_scan(key="", version="", repeats=False)
-            pause_s = RESYNC_REPEAT_S + ranges.scan.seen / RESYNC_REPEAT_VERSIONS_PER_S
-            self._pauses[bucket] = scan.begun_s, self._clock.monotonic() + pause_s
-            progress.finish()
-            return False
-        await ranges.store_scan(key="", version="", finished_s=self._clock.now())
-        return True
+            await end(repeats=False, queued_s=0.0)
+            pause_s = RESYNC_REPEAT_S + scan.seen / RESYNC_REPEAT_VERSIONS_PER_S
+            self._pauses[info.name] = scan.begun_s, self._clock.monotonic() + pause_s
+            ranges.progress.finish()
+            return None
+        has_outage = any(not found.is_permanent for found in errors)
+        has_repaired = scan.everything and not scan.queued_s
+        retry_resync = scan.retry_resync or (has_repaired and has_outage)
+        has_changes = scan.lined_up or any(found.failed for found in findings.values())
+        if has_repaired and has_changes and len(errors) < len(findings):
+            await end(queued_s=self._cluster.trusted_clock.latest_s(), retry_resync=retry_resync)
+            return None
+        now_s, retry_s = self._clock.now(), 0.0
+        if has_outage or retry_resync:
+            outage_s = now_s - min(
+                (r.error_since_s for r in reports.values() if r.error), default=now_s
+            )
+            pause_s = RESYNC_RETRY_S + scan.seen / RESYNC_RETRY_VERSIONS_PER_S
+            retry_s = now_s + max(pause_s, outage_s / 4)
+        await end(finished_s=now_s, retry_s=retry_s, retry_resync=retry_resync)
+        return _find_due_s(ranges.scan)
+
+    async def _is_delivering(self, bucket: str, scan: ResyncProgress) -> bool:
+        """Returns whether versions of the resync are still queued, and the queue is getting shorter."""
+        queued = await self._backlog.count_queued(bucket, deadline=self._new_deadline())
+        length = sum(len(one.versions) for one in queued.values())
+        shortest, since = self._shortest_queues.get(bucket, (math.inf, 0.0))
+        if length < shortest:
+            since = self._clock.monotonic()
+            self._shortest_queues[bucket] = length, since
+        is_queued = any(one.oldest_s <= scan.queued_s for one in queued.values())
+        if is_queued and self._clock.monotonic() < since + STALLED_QUEUE_S:
+            return True
+        del self._shortest_queues[bucket]
+        return False
 
     async def _get_replicated_bucket(self, bucket: str) -> BucketInfo | None:
         """Returns None if the bucket or its replication rules no longer exist."""
@@ -289,107 +358,25 @@ class ResyncJob:
         return info if REPLICATION in info.settings else None
 
     def _has_queue_capacity(self, info: BucketInfo) -> bool:
-        rules = parse_stored_rules(info.settings[REPLICATION])
-        targets = {target_of(rule.destination) for rule in rules}
+        targets = set(map(target_of, list_destinations(info.settings)))
         waiting = self._delivery.status.waiting
         queued = sum(count for name, count in waiting.items() if target_of(name) in targets)
         return queued < MAX_RESYNC_BACKLOG
 
-    def _is_any_drive_offline(self) -> bool:
-        cluster = self._cluster
-        return any(len(cluster.online_slots(view)) < len(view.occupied) for view in cluster.views)
-
-    async def _enqueue_candidates(
-        self, info: BucketInfo, everything: bool, until: float, candidates: dict[str, list[str]]
-    ) -> int:
+    async def _enqueue_candidates(self, info: BucketInfo, until: float, found: SearchResult) -> int:
         """Waits until the queue is short, and queues the candidates. Returns the number of versions."""
+        candidates = found.candidates
         while candidates and not self._has_queue_capacity(info):
             if self._clock.monotonic() >= until:
-                raise _ScanInterrupted(_QUEUE_IS_LONG)
+                raise ScanInterrupted(_QUEUE_IS_LONG)
             await self._clock.sleep(RESYNC_WAIT_S)
         counts = await self._job.run_all(
             list(candidates),
-            lambda key: self._enqueue_versions(info, key, candidates[key], everything=everything),
+            lambda key: self._queuer.enqueue(
+                info.name, key, candidates[key], found.repairs.get(key, {})
+            ),
             concurrency=RESYNC_CONCURRENCY,
         )
         if len(counts) < len(candidates):
-            raise _ScanInterrupted("paused")
+            raise ScanInterrupted("paused")
         return sum(counts)
-
-    async def _enqueue_versions(
-        self, info: BucketInfo, key: str, version_ids: list[str], *, everything: bool
-    ) -> int:
-        """Queues the pending versions of one key, oldest first, and returns their number."""
-        count = 0
-        for version_id in reversed(version_ids):
-            try:
-                record = await self._objects.find_version(
-                    info.name, key, version_id, deadline=self._new_deadline()
-                )
-            except (QuorumLost, Undecided) as error:
-                if self._is_any_drive_offline():
-                    raise  # retry when the drive is online
-                self._log.warning("resync skipped an unreadable key", reason=str(error))
-                return count
-            if record is None or record.system.get(REPLICATION) in (
-                ReplicationState.REPLICA,
-                NOT_REPLICATED,
-            ):
-                continue
-            there = destination_states(record)
-            wanted = find_destinations(info.settings, key, record) if everything else []
-            changes = {
-                name: ReplicationState.PENDING
-                for name in wanted
-                if there.get(name) not in (ReplicationState.PENDING, ReplicationState.COMPLETED)
-            }
-            if changes:
-                await self._objects.update_replication_metadata(
-                    info.name,
-                    key,
-                    version_id,
-                    partial(with_destination_states, changes=changes),
-                    deadline=self._new_deadline(),
-                )
-                record = with_destination_states(record, changes)
-            if ReplicationState.PENDING in destination_states(record).values():
-                await self._objects.replication.add(info.name, key, record, late=True)
-                count += 1
-        return count
-
-
-async def rescan_after_outbox_overflow(objects: ObjectStore, scans: ResyncScanStore) -> None:
-    """Requests scans for the versions that this process could not queue."""
-    refused = objects.replication.buckets_to_rescan
-    for bucket in list(refused):
-        deadline = objects.cluster.clock.monotonic() + REPLICATION_OPEN_S
-        await scans.start_scan(bucket, everything=False, deadline=deadline)
-        refused.discard(bucket)
-
-
-async def search_range(objects: ObjectStore, job: JobHandle, data: bytes) -> bytes:
-    """Runs in any process, and only reads."""
-    request = _decode_request(data)
-    result = _SearchResult(0, {}, request.keys)
-    deadline = objects.cluster.clock.monotonic() + REPLICATION_OPEN_S
-    info = await objects.head_bucket(request.keys.bucket, deadline=deadline)
-    for _ in range(REQUEST_PAGES):
-        if result.rest is None or len(result.candidates) >= RESYNC_BATCH_KEYS:
-            break
-        async with job.step():
-            versions, result.rest = await list_range_page(objects, result.rest, noncurrent=True)
-            result.seen += len(versions)
-            for one in versions:
-                if _may_need_queueing(info, one, everything=request.everything):
-                    result.candidates.setdefault(one.key, []).append(one.version_id)
-    return _encode(result)
-
-
-def _may_need_queueing(info: BucketInfo, version: ListedVersion, *, everything: bool) -> bool:
-    if AT_SOURCE in version.record.system:
-        return False  # it would hold up the queue, and a later pass finds it with its data
-    states = destination_states(version.record)
-    if ReplicationState.PENDING in states.values():
-        return True
-    wanted = find_destinations(info.settings, version.key, version.record) if everything else []
-    return any(states.get(name) is not ReplicationState.COMPLETED for name in wanted)

@@ -25,17 +25,23 @@ class ResyncScanStore:
             return ResyncProgress()
         return msgspec.json.decode(document.data, type=ResyncProgress)
 
-    async def start_scan(self, bucket: str, *, everything: bool, deadline: float) -> ResyncProgress:
-        """Starts a scan from the first key. If a running scan covers `everything`, the new one does too."""
+    async def start_scan(
+        self, bucket: str, *, everything: bool, content: bool = False, deadline: float
+    ) -> ResyncProgress:
+        """Starts a scan from the first key. It also does what an unfinished one was asked to do."""
         previous = await self.read(bucket, deadline=deadline)
-        everything = everything or (previous.is_running and previous.everything)
-        scan = ResyncProgress(begun_s=self._clock.now(), everything=everything)
+        everything |= previous.retry_resync or (previous.is_running and previous.everything)
+        content |= previous.content and (previous.is_running or previous.retry_resync)
+        scan = ResyncProgress(begun_s=self._clock.now(), everything=everything, content=content)
         await self.save(bucket, scan, deadline=deadline)
-        await self._documents.write(_REQUESTS, b"{}", expected=None, deadline=deadline)
+        await self.notify_leader(deadline=deadline)
         return scan
 
+    async def notify_leader(self, *, deadline: float) -> None:
+        await self._documents.write(_REQUESTS, b"{}", expected=None, deadline=deadline)
+
     async def read_request_count(self, *, deadline: float) -> int:
-        """Returns a number that grows when a scan is started."""
+        """Returns a number that grows when a scan is started or a failure is reported."""
         document = await self._documents.read(_REQUESTS, deadline=deadline)
         return 0 if document is None else document.version
 

@@ -149,7 +149,12 @@ from node.api.admin.models.repair import (
     UnreadableObject,
     UnreadableObjects,
 )
-from node.api.admin.models.replication import DestinationBacklog, ReplicationStatus, ResyncProgress
+from node.api.admin.models.replication import (
+    DestinationBacklog,
+    ReplicationStatus,
+    ResyncProgress,
+    VersionDifference,
+)
 from node.api.admin.models.replication_setup import (
     AddReplicationRequest,
     BucketCopies,

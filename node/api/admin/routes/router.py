@@ -219,18 +219,28 @@ def _add_replication_routes(
 
     @router.get("/replication/{bucket}", dependencies=requires("GetReplication"))
     async def get_replication(request: Request, bucket: str) -> models.ReplicationStatus:
-        """Returns a bucket's replication backlog and resync progress."""
+        """Returns a bucket's replication backlog, the result of its last comparison, and the progress of a scan."""
         return await admin.replication.replication_status(
             bucket, deadline=get_request_deadline(request)
         )
 
     @router.post("/replication/{bucket}/resync", dependencies=requires("StartResync"))
-    async def start_resync(request: Request, bucket: str) -> models.ReplicationStatus:
-        """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
-        deadline = get_request_deadline(request)
-        await admin.replication.replication_status(bucket, deadline=deadline)  # fails without rules
-        await services.store.start_replication_resync(bucket, deadline=deadline)
-        return await admin.replication.replication_status(bucket, deadline=deadline)
+    async def start_resync(
+        request: Request, bucket: str, content: bool = False
+    ) -> models.ReplicationStatus:
+        """Starts a comparison that sends what the destinations lack. Does not wait for it."""
+        return await admin.replication.start_comparison(
+            bucket, send=True, content=content, deadline=get_request_deadline(request)
+        )
+
+    @router.post("/replication/{bucket}/verify", dependencies=requires("StartResync"))
+    async def start_verification(
+        request: Request, bucket: str, content: bool = False
+    ) -> models.ReplicationStatus:
+        """Starts comparing a bucket with its destinations' listings, or their `content`. Does not wait for it."""
+        return await admin.replication.start_comparison(
+            bucket, send=False, content=content, deadline=get_request_deadline(request)
+        )
 
 
 def _add_lock_and_drive_routes(

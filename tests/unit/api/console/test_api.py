@@ -768,8 +768,9 @@ async def test_replication_status_and_resync(console: Console) -> None:
     answer = await console.signed("GET", path)
     assert answer.json()["destinations"][0]["waiting"] == 3
     await console.store.create_bucket("photos", "root", deadline=1e9)
-    answer = await console.signed("POST", f"{path}/resync")
-    assert answer.status_code == 200 and console.store.calls["start_replication_resync"] == 1
+    for kind in ("verify", "resync"):
+        answer = await console.signed("POST", f"{path}/{kind}")
+        assert answer.status_code == 200 and console.view.asked[-1] == (kind, "photos")
 
 
 async def test_keys_are_listed_with_their_last_use(console: Console) -> None:

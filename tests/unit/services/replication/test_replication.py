@@ -238,7 +238,8 @@ def test_resync_replicates_existing_versions() -> None:
         assert [one for one in here if one not in there] == here[:1]
         asked = len(world.requests)
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
-        assert (await run_resync(world)).lined_up == 0 and len(world.requests) == asked
+        assert (await run_resync(world)).lined_up == 0
+        assert {method for method, _ in world.requests[asked:]} == {"GET", "HEAD"}
 
     run(scenario)
 
@@ -331,14 +332,17 @@ def test_null_version_is_replicated() -> None:
     run(scenario)
 
 
-def test_third_party_target_never_gets_versions_out_of_order() -> None:
+def test_third_party_target_that_cannot_be_listed_never_gets_versions_out_of_order() -> None:
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here")
         await bucket(world, "there")
         old = await put(world, "k", b"old")
         both = [await put(world, "both", data) for data in (b"old", b"new")]
         await rules(world, to="there")
-        world.fault = third_party_target
+        denied = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+        world.fault = lambda method, url: (
+            denied if "versions=" in url else third_party_target(method, url)
+        )
         await put(world, "k", b"new")
         await world.run_delivery()
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
