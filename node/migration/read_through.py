@@ -43,6 +43,7 @@ from node.base.model.objects import (
     ObjectReader,
     Subresource,
 )
+from node.base.model.replication_conflicts import IncomingChange
 from node.base.model.versions import AT_SOURCE, NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
@@ -316,11 +317,18 @@ class ReadThroughStore(ObjectStore):
         *,
         aspect: Subresource,
         version: str = "",
+        incoming: IncomingChange | None = None,
         deadline: float,
     ) -> ObjectLockState:
         def protect() -> Awaitable[ObjectLockState]:
             return self._local.update_object_lock_state(
-                bucket, key, change, aspect=aspect, version=version, deadline=deadline
+                bucket,
+                key,
+                change,
+                aspect=aspect,
+                version=version,
+                incoming=incoming,
+                deadline=deadline,
             )
 
         return await self._run_with_source_fallback(
@@ -334,6 +342,8 @@ class ReadThroughStore(ObjectStore):
         change: Callable[[Record], Record],
         *,
         version: str = "",
+        sets_tags: bool = False,
+        incoming: IncomingChange | None = None,
         deadline: float,
     ) -> Record:
         """Marks the record as changed by a client, so that later changes at the source do not overwrite it."""
@@ -344,7 +354,14 @@ class ReadThroughStore(ObjectStore):
 
         own = changed if await self._is_migrating(bucket, deadline) else change
         update = partial(
-            self._local.update_metadata, bucket, key, own, version=version, deadline=deadline
+            self._local.update_metadata,
+            bucket,
+            key,
+            own,
+            version=version,
+            sets_tags=sets_tags,
+            incoming=incoming,
+            deadline=deadline,
         )
         return await self._run_with_source_fallback(
             bucket, key, version, update, deadline, needs=_Needs.RECORD

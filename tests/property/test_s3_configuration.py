@@ -87,6 +87,9 @@ def test_the_grammar_is_that_of_the_model(name: str) -> None:
     kept = KEPT[name]
     found: dict[str, str] = {}
     elements(payload_of(name)[1], kept.root, found)
+    if name == "PutBucketReplication":  # MinIO's extension
+        found["Rule"] = " ".join(sorted([*found["Rule"].split(), "DeleteReplication?"]))
+        found["DeleteReplication"] = "Status"
     assert found == {n: " ".join(sorted(text.split())) for n, text in kept.grammar.items()}
 
 

@@ -38,6 +38,7 @@ from node.services.remote_s3.client import RemoteTargets
 from node.services.remote_s3.credential_reload import CredentialReloader
 from node.services.repair.multipart_repair import PartRepairer
 from node.services.replication.claim_store import ClaimStore
+from node.services.replication.deletion_store import DeletionStore
 from node.services.replication.outbox import ReplicationOutbox
 from node.services.replication.queue import ReplicationQueue
 from node.services.replication.remote_owners import RemoteBucketOwners
@@ -84,11 +85,21 @@ def build_vault_key_ring(
     return VaultKeyRing(own_keys, client, cluster.supports_feature_level, clock, core.rng), client
 
 
+def build_replication_queue(core: ProcessCore, path: DataPath) -> ReplicationQueue:
+    return ReplicationQueue(
+        path.cluster,
+        ReplicationOutbox(path.cluster, path.documents, core.rng),
+        ResyncScanStore(path.documents, core.clock),
+        DeletionStore(path.documents),
+    )
+
+
 def build_object_store(
     core: ProcessCore,
     path: DataPath,
     keys: KeyRing,
     endpoints: RemoteTargets,
+    replication: ReplicationQueue,
     remote_owners: RemoteBucketOwners,
     listeners: EventListeners,
     cluster_id: bytes,
@@ -162,11 +173,7 @@ def build_object_store(
         listeners=listeners,
         listener_format=minio_format,
         webhook_format=minio_format if settings.minio_compatible else None,
-        replication=ReplicationQueue(
-            cluster,
-            ReplicationOutbox(cluster, path.documents, core.rng),
-            ResyncScanStore(path.documents, core.clock),
-        ),
+        replication=replication,
         remote_owners=remote_owners,
         access_log=AccessLog(
             deliver, core.clock, core.rng, core.metrics.buckets, log, buckets.get_share

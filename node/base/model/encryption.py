@@ -36,7 +36,9 @@ class SseMethod(StrEnum):
 
 
 def describe_original_encryption(system: Mapping[str, str]) -> dict[str, str]:
-    """Returns the header that lets a restore encrypt a replica as its original was."""
+    """Returns the header that lets a target, and later a restore, encrypt a replica as its original was."""
+    if ORIGINAL_ENCRYPTION in system:  # a replica that is sent back, and may have another key here
+        return {ORIGINAL_ENCRYPTION: system[ORIGINAL_ENCRYPTION]}
     method = system.get(METHOD)
     if method == SseMethod.KMS:
         return {ORIGINAL_ENCRYPTION: f"{method} {system[KEY_ID]}"}

@@ -15,8 +15,20 @@ from node.base.model.replication import (
     REPLICATION,
     ReplicationState,
     destination_states,
+    find_deciding_rules,
+    is_replica,
     parse_stored_rules,
     with_destination_states,
+    without_destination_state,
+)
+from node.base.model.replication_conflicts import (
+    IncomingChange,
+    Verdict,
+    change_times,
+    judge_change,
+    rank_tags,
+    with_change_time,
+    with_next_change_time,
 )
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
@@ -51,32 +63,103 @@ def pending_changes(record: Record) -> PendingChanges:
     )
 
 
-def changed_subresources(before: Record, after: Record) -> set[Subresource]:
-    found = {Subresource.TAGS} if before.tags != after.tags else set()
-    return found | ({Subresource.ACL} if before.system.get(ACL) != after.system.get(ACL) else set())
+def find_change_destinations(record: Record, settings: Mapping[str, str], key: str) -> set[str]:
+    """Returns the destinations that get a client's change of this version."""
+    if REPLICATION not in settings:
+        return set()
+    if is_replica(record):
+        rules = find_deciding_rules(settings, key, record)
+        return {name for name, rule in rules.items() if rule.modifications}
+    active = {rule.destination for rule in parse_stored_rules(settings[REPLICATION])}
+    return active & destination_states(record).keys()
 
 
 def mark_subresources_changed(
-    record: Record, subresources: Collection[Subresource], settings: Mapping[str, str]
+    record: Record, subresources: Collection[Subresource], destinations: Collection[str]
 ) -> Record:
-    """Returns the record to commit for a client's change: pending at each active destination that has it."""
-    if not subresources or REPLICATION not in settings:
-        return record
-    there = destination_states(record)
-    sent_to = {rule.destination for rule in parse_stored_rules(settings[REPLICATION])}
-    behind = {name for name in sent_to if there.get(name) is ReplicationState.COMPLETED}
+    """Returns the record to commit for a change: pending at each of the destinations that has the version.
+
+    A replica has no state for the destination that it came from, so it counts as present wherever it has none.
+    """
+    there, known = destination_states(record), pending_changes(record)
+    behind = {name for name in destinations if name not in there or has_arrived_at(record, name)}
     waits = ReplicationState.PENDING in there.values()
-    if not (behind or waits):
+    if not subresources or not (behind or waits):
         return record
-    known = pending_changes(record)
     now = PendingChanges(
         known.count + 1,
-        frozenset(subresources) | (known.subresources if waits else frozenset()),
+        frozenset(subresources) | (known.subresources if waits or known.behind else frozenset()),
         known.behind | behind,
     )
     return with_destination_states(
         _with_pending_changes(record, now), dict.fromkeys(behind, ReplicationState.PENDING)
     )
+
+
+def mark_record_changed(
+    before: Record,
+    after: Record,
+    settings: Mapping[str, str],
+    key: str,
+    now_ns: int,
+    *,
+    sets_tags: bool,
+) -> Record:
+    """Returns the record to commit for a client's change of tags or ACL. A replica's ACL is never sent back."""
+    if REPLICATION not in settings:
+        return after
+    changed = {Subresource.TAGS} if before.tags != after.tags else set()
+    if changed or sets_tags:
+        system = with_next_change_time(after.system, Subresource.TAGS, now_ns)
+        after = records.replace(after, system=system)
+    destinations = find_change_destinations(before, settings, key)
+    destinations |= find_change_destinations(after, settings, key)
+    if before.system.get(ACL) != after.system.get(ACL):
+        changed.add(Subresource.ACL)
+    if is_replica(after) and Subresource.TAGS not in changed:
+        destinations = set()
+    return mark_subresources_changed(after, changed, destinations)
+
+
+def keeps_newer_changes(
+    record: Record, incoming: IncomingChange, settings: Mapping[str, str], key: str
+) -> bool:
+    """A newer local change wins only if it reaches the other cluster. Otherwise the two would differ for good."""
+    return incoming.is_returned or bool(find_change_destinations(record, settings, key))
+
+
+def merge_incoming_tags(
+    before: Record, after: Record, incoming: IncomingChange, settings: Mapping[str, str], key: str
+) -> Record:
+    """Returns the record to commit if another cluster has set the tags of `after`."""
+    verdict = judge_change(
+        rank_tags(before.tags, change_times(before.system).get(Subresource.TAGS, 0)),
+        rank_tags(after.tags, incoming.time_ns),
+        keeps_newer=keeps_newer_changes(before, incoming, settings, key),
+    )
+    record = before
+    if verdict is Verdict.APPLIED:
+        system = with_change_time(after.system, Subresource.TAGS, incoming.time_ns)
+        record = records.replace(after, system=system)
+    destinations = find_change_destinations(before, settings, key)
+    return mark_after_incoming_change(record, Subresource.TAGS, verdict, destinations)
+
+
+def mark_after_incoming_change(
+    record: Record, subresource: Subresource, verdict: Verdict, destinations: Collection[str]
+) -> Record:
+    """Sends back the value that has won here. An original with several destinations also passes a change on."""
+    is_passed_on = verdict is Verdict.APPLIED and len(destinations) > 1 and not is_replica(record)
+    if is_passed_on or (verdict is Verdict.SUPERSEDED and destinations):
+        return mark_subresources_changed(record, {subresource}, destinations)
+    return record
+
+
+def forget_destination(record: Record, destination: str) -> Record:
+    """Records that a replica did not come from the destination, so that its changes do not apply there."""
+    known = pending_changes(record)
+    now = PendingChanges(known.count, known.subresources, known.behind - {destination})
+    return without_destination_state(_with_pending_changes(record, now), destination)
 
 
 def mark_destination_metadata_stale(

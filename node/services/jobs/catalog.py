@@ -124,6 +124,7 @@ _HOUSEKEEPING = (
     Schedule("unreadable", 2.0, 20.0, waits_for_drives=True),
     Schedule("principal-ids", 1.0, 10.0, label="identity_refresh"),
     Schedule("remote-owners", 5.0, DAY_S, waits_for_drives=True),
+    Schedule("replicated-deletions", 5.0, DAY_S, waits_for_drives=True),
     Schedule("waiting-operations", 1.0, HOUR_S, waits_for_drives=True),
     Schedule("outbox-overflow", limits.RESYNC_POLL_INTERVAL_S, DAY_S, label="resync"),
     Schedule("shard-pins", limits.SHARD_KEEP_INTERVAL_S, 10.0, label="readings"),

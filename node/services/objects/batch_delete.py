@@ -91,7 +91,8 @@ class BatchDeleter:
         for number in sorted(newest_last, key=lambda n: entries[n].key):
             name = entries[number].key, entries[number].version
             view = self._cluster.set_for_key(info.name, name[0])
-            if name not in seen and view.previous_set_for_key(info.name, name[0]) is None:
+            is_moving = view.previous_set_for_key(info.name, name[0]) is not None
+            if name not in seen and entries[number].is_batchable and not is_moving:
                 seen.add(name)
                 by_set.setdefault(view.index, (view, []))[1].append(number)
         for view, numbers in by_set.values():

@@ -23,6 +23,7 @@ class BatchDeleteEntry:
     system: Mapping[str, str] = field(default_factory=dict)  # for the marker or tombstone
     bypass_governance: bool = False
     may_promote: bool = True  # whether an older version may become current
+    is_batchable: bool = True
 
 
 Group = Mapping[int, BatchDeleteEntry]  # keyed by position in the response

@@ -14,7 +14,7 @@ and finds the document. A document whose version no longer exists has no effect.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -22,6 +22,7 @@ from node.base.errors import LockContended, NoSuchVersion
 from node.base.limits import COMMIT_ATTEMPTS
 from node.base.model.listings import ListedVersion
 from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
+from node.base.model.replication_conflicts import change_times
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.runtime.trusted_clock import TrustedClock
@@ -30,6 +31,10 @@ from node.services.documents.store import DocumentConflict, DocumentStore, Syste
 
 _PREFIX = "lock/"
 _DAY_NS = 86_400 * 10**9
+# Takes the version, its protection and the annotations of its document, and returns the last two as they shall be.
+LockChange = Callable[
+    [Record, ObjectLockState, Mapping[str, str]], tuple[ObjectLockState, Mapping[str, str]]
+]
 
 
 def object_lock_document_name(bucket: str, key: str, record: Record) -> str:
@@ -61,9 +66,21 @@ class ObjectLockManager:
     async def read_lock_state(
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
+        state, _ = await self.read_with_change_times(bucket, key, record, deadline=deadline)
+        return state
+
+    async def read_with_change_times(
+        self, bucket: str, key: str, record: Record, *, deadline: float
+    ) -> tuple[ObjectLockState, dict[str, int]]:
         name = object_lock_document_name(bucket, key, record)
         document = await self._documents.read(name, deadline=deadline)
-        return find_lock_state(record, document, self._clock)
+        return self.parse_with_change_times(record, document)
+
+    def parse_with_change_times(
+        self, record: Record, document: SystemDocument | None
+    ) -> tuple[ObjectLockState, dict[str, int]]:
+        times = change_times(document.annotations) if document else {}
+        return find_lock_state(record, document, self._clock), times
 
     async def find_with_updated_lock_state(
         self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
@@ -92,7 +109,7 @@ class ObjectLockManager:
         key: str,
         find: Callable[[], Awaitable[Record]],
         touch: Callable[[Record], Awaitable[object]],
-        change: Callable[[ObjectLockState], ObjectLockState],
+        change: LockChange,
         *,
         deadline: float,
     ) -> ObjectLockState:
@@ -101,11 +118,12 @@ class ObjectLockManager:
             record = await find()
             name = object_lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            changed = change(find_lock_state(record, document, self._clock))
+            state = find_lock_state(record, document, self._clock)
+            changed, annotations = change(record, state, document.annotations if document else {})
             data, expected = str(changed).encode(), document.version if document else 0
             try:
                 written = await self._documents.write(
-                    name, data, expected=expected, deadline=deadline
+                    name, data, expected=expected, annotations=annotations, deadline=deadline
                 )
             except DocumentConflict:
                 continue

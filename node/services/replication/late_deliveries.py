@@ -18,7 +18,6 @@ from node.base.model.replication_changes import has_arrived_at, mark_for_resendi
 from node.base.model.versions import sort_key_of, version_id_or_null
 from node.base.protocol.record import Record
 from node.services.objects.store import ObjectStore
-from node.services.remote_s3.client import RemoteBucket
 
 _RETRY_DELAYS_S = (0.0, 1.0, 5.0, 30.0)  # a node that has just resumed must first reconnect
 
@@ -29,7 +28,6 @@ class LateDeliveryCheck:
 
     objects: ObjectStore
     event: NotificationEvent
-    remote: RemoteBucket
     record: Record
     is_queued_again: bool = False  # the data of this version
 
@@ -56,7 +54,6 @@ class LateDeliveryCheck:
             current is not None
             and sort_key_of(current) <= sort_key_of(self.record)
             and has_arrived_at(current, self.event.target)
-            and not await self.remote.preserves_version_ids()
         ):
             await self._queue(current, None)
             self.is_queued_again = sort_key_of(current) == sort_key_of(self.record)

@@ -416,7 +416,7 @@ REPLICATION = BucketSubresource(
     grammar={
         "ReplicationConfiguration": "Role Rule+",
         "Rule": "ID? Priority? Prefix? Filter? Status SourceSelectionCriteria? ExistingObjectReplication? "
-        "Destination DeleteMarkerReplication?",
+        "Destination DeleteMarkerReplication? DeleteReplication?",
         "Filter": "Prefix? Tag? And? Not?",
         "And": "Prefix? Tag* Not?",
         "Not": "Prefix? Tag? Or?",
@@ -436,6 +436,7 @@ REPLICATION = BucketSubresource(
         "Metrics": "Status EventThreshold?",
         "EventThreshold": "Minutes?",
         "DeleteMarkerReplication": "Status?",
+        "DeleteReplication": _STATUS,  # MinIO's extension
     },
     check=replication.parse_rules,
     check_conflicts=_require_versioning_enabled,

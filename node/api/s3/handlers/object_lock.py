@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from node.api.s3.handlers.steps.incoming_replicas import authorize_incoming_change
 from node.api.s3.handlers.steps.object_records import read_object_record
 from node.api.s3.messages import codec, xml_schema
 from node.api.s3.messages.xml_bodies import malformed_xml_error
@@ -21,6 +22,7 @@ from node.base.model.object_lock_rules import (
     lock_state_to_metadata,
 )
 from node.base.model.objects import Subresource
+from node.base.model.replication_conflicts import CHANGE_TIME_HEADER
 from node.base.model.versions import ENABLED, VERSIONING
 from node.base.xml_writer import element, elements
 
@@ -136,12 +138,16 @@ async def put_retention(request: Request) -> Reply:
     if len(document):
         mode = _parse_retention_mode(xml_schema.first_child_text(document, "Mode"))
         until = xml_schema.first_child_text(document, "RetainUntilDate")
-        until_ns = _parse_retain_until(until, now_ns)
+        # A replicated retention may end on its way here.
+        until_ns = _parse_retain_until(
+            until, 0 if CHANGE_TIME_HEADER in request.headers else now_ns
+        )
     bypass = await bypasses_governance(request, request.key)
     await _update_lock_state(
         request,
         lambda current: current.with_retention(mode, until_ns, clock.earliest_ns(), bypass=bypass),
         Subresource.RETENTION,
+        ObjectLockState(mode=mode, until_ns=until_ns),
     )
     return Reply()
 
@@ -160,7 +166,10 @@ async def put_legal_hold(request: Request) -> Reply:
         raise malformed_xml_error("The legal hold Status must be ON or OFF")
     await _require_object_lock_enabled(request)
     await _update_lock_state(
-        request, lambda current: replace(current, legal_hold=status == "ON"), Subresource.LEGAL_HOLD
+        request,
+        lambda current: replace(current, legal_hold=status == "ON"),
+        Subresource.LEGAL_HOLD,
+        ObjectLockState(legal_hold=status == "ON"),
     )
     return Reply()
 
@@ -174,12 +183,20 @@ async def _read_lock_state(request: Request) -> ObjectLockState:
 
 
 async def _update_lock_state(
-    request: Request, change: Callable[[ObjectLockState], ObjectLockState], aspect: Subresource
+    request: Request,
+    change: Callable[[ObjectLockState], ObjectLockState],
+    aspect: Subresource,
+    wanted: ObjectLockState,
 ) -> None:
-    version = parse_version_id(request.query.get("versionId"))
-    bucket, key = request.bucket, request.key
+    incoming = await authorize_incoming_change(request)
     await request.store.update_object_lock_state(
-        bucket, key, change, aspect=aspect, version=version, deadline=request.deadline
+        request.bucket,
+        request.key,
+        change,
+        aspect=aspect,
+        version=parse_version_id(request.query.get("versionId")),
+        incoming=incoming and replace(incoming, protection=wanted),
+        deadline=request.deadline,
     )
 
 

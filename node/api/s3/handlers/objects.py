@@ -7,7 +7,10 @@ from node.api.s3.authorization.reauthorization import check_found_object
 from node.api.s3.handlers import acl, object_lock, sosapi
 from node.api.s3.handlers.object_status_headers import build_object_status_headers
 from node.api.s3.handlers.steps.events import publish_read_event, queue_event_notification
-from node.api.s3.handlers.steps.incoming_replicas import authorize_replica
+from node.api.s3.handlers.steps.incoming_replicas import (
+    authorize_replica,
+    choose_replica_encryption,
+)
 from node.api.s3.messages import codec, encryption
 from node.api.s3.messages import headers as wire
 from node.api.s3.messages.body import open_body
@@ -23,6 +26,7 @@ from node.api.s3.response_fields import (
 from node.api.s3.types import Reply, Request
 from node.base import limits
 from node.base.errors import CodedError, InvalidPartNumber
+from node.base.model.encryption import ORIGINAL_ENCRYPTION
 from node.base.model.notifications import removal_event_name
 from node.base.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObjectMetadata
 from node.base.model.replication import REPLICA_HEADER
@@ -53,13 +57,16 @@ async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     system |= protection
     if REPLICA_HEADER in headers:
         system |= await authorize_replica(request, "s3:ReplicateObject")
+    sse = encryption.parse_encryption_headers(headers)
+    if sse is None and ORIGINAL_ENCRYPTION in system:
+        sse = await choose_replica_encryption(request, system[ORIGINAL_ENCRYPTION])
     return NewObjectMetadata(
         headers=wire.select_headers_to_store(headers) | storage_class,
         metadata=wire.parse_user_metadata(headers),
         tags=tags,
         owner=owner,
         system=system,
-        encryption=encryption.parse_encryption_headers(headers),
+        encryption=sse,
     )
 
 

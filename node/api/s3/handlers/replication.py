@@ -10,6 +10,7 @@ from node.api.s3.authorization.replication_role import ROLE, encode_role_id_sett
 from node.api.s3.handlers.bucket_configuration import REPLICATION
 from node.api.s3.messages import xml_schema
 from node.api.s3.types import Reply, Request
+from node.base.config.feature_levels import TWO_WAY_REPLICATION
 from node.base.errors import CodedError
 from node.base.model import replication
 
@@ -23,6 +24,8 @@ async def put_replication(request: Request) -> Reply:
         request.document, REPLICATION.root, REPLICATION.grammar
     )
     rules = replication.parse_rules(document)
+    if replication.needs_two_way_support(document):
+        await request.store.require_feature_level(TWO_WAY_REPLICATION, deadline=request.deadline)
     for rule in rules:
         target = rule.destination.partition("/")[0]
         if target not in request.services.replication_targets:

@@ -7,12 +7,14 @@ from node.api.s3.handlers.bucket_configuration import (
     parse_tags,
     render_tag_elements,
 )
-from node.api.s3.handlers.steps.object_records import read_object_record, update_object_record
+from node.api.s3.handlers.steps.incoming_replicas import authorize_incoming_change
+from node.api.s3.handlers.steps.object_records import read_object_record
 from node.api.s3.messages import xml_schema
-from node.api.s3.response_fields import version_header
+from node.api.s3.response_fields import parse_version_id, version_header
 from node.api.s3.types import Reply, Request, xml_reply
 from node.base import limits
 from node.base.protocol import record as records
+from node.base.protocol.record import Record
 from node.base.xml_writer import elements
 
 
@@ -29,11 +31,22 @@ def parse_new_tags(request: Request) -> dict[str, str]:
 
 
 async def put_tagging(request: Request) -> Reply:
-    tags = parse_new_tags(request)
-    record = await update_object_record(request, lambda record: records.replace(record, tags=tags))
+    record = await _set_tags(request, parse_new_tags(request))
     return Reply(headers=version_header(record))
 
 
 async def delete_tagging(request: Request) -> Reply:
-    record = await update_object_record(request, lambda record: records.replace(record, tags={}))
+    record = await _set_tags(request, {})
     return Reply(status=204, headers=version_header(record))
+
+
+async def _set_tags(request: Request, tags: dict[str, str]) -> Record:
+    return await request.store.update_metadata(
+        request.bucket,
+        request.key,
+        lambda record: records.replace(record, tags=tags),
+        version=parse_version_id(request.query.get("versionId")),
+        sets_tags=True,
+        incoming=await authorize_incoming_change(request),
+        deadline=request.deadline,
+    )

@@ -13,6 +13,7 @@ from iam.claim import Authentication
 from iam.errors import AuthError
 from node.api.s3.messages.headers import CHECKSUM_HEADERS
 from node.base.errors import CodedError
+from node.base.model.replication_conflicts import RETURNED_HEADER
 
 FORCE_DELETE = "x-minio-force-delete"  # selects an operation; any other operation rejects it
 # Rejected unless they have this no-op value.
@@ -86,7 +87,7 @@ accept accept-encoding amz-sdk-invocation-id amz-sdk-request authorization cache
 content-disposition content-encoding content-language content-length content-md5 content-type date expect expires host
 if-match if-modified-since if-none-match if-unmodified-since range transfer-encoding user-agent
 """
-_PASSED = SUPPORTED | IGNORED.keys() | frozenset(_OF_HTTP.split())
+_PASSED = SUPPORTED | IGNORED.keys() | frozenset(_OF_HTTP.split()) | {RETURNED_HEADER}
 # Headers that SDKs add automatically, or that only describe how a body is sent or served.
 _ROUTINE = frozenset(
     {"x-amz-checksum-mode", "x-amz-content-sha256", "x-amz-date", "x-amz-decoded-content-length"}

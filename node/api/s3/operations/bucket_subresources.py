@@ -117,7 +117,7 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         replication.put_replication,
         bucket_configuration.REPLICATION.delete,
         note="destinations are `arn:aws:s3:TARGET::BUCKET` with a configured remote target; "
-        "requires `iam:PassRole`; `ReplicaModifications`, `ReplicationTime` and `Metrics` return 501",
+        "requires `iam:PassRole`; accepts MinIO's `DeleteReplication`; `ReplicationTime` and `Metrics` return 501",
     ),
     *define_get_put_delete(
         "BucketLifecycleConfiguration",

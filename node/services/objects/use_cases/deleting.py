@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -11,6 +11,7 @@ from node.base.model.buckets import NO_SETTINGS, BucketInfo
 from node.base.model.conditions import build_write_condition, check_write_preconditions
 from node.base.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
 from node.base.model.replication import LOCAL_ONLY
+from node.base.model.replication_deletions import describe_deletion, list_deleting_destinations
 from node.base.model.versions import NULL, VERSIONING
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
@@ -23,9 +24,11 @@ from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale
 from node.services.documents.store import SystemDocument
 from node.services.objects.batch_delete import BatchDeleter
 from node.services.objects.batch_delete_entry import BatchDeleteEntry
+from node.services.objects.interfaces import ReplicationRequests
 from node.services.objects.object_committer import ObjectCommitter
 from node.services.objects.object_lock import ObjectLockManager
 from node.services.objects.use_cases.base import StoreOperations
+from node.services.objects.version_finder import VersionFinder
 from node.services.objects.version_names import KeyLocation
 from node.services.objects.versions import VersionStore
 
@@ -50,9 +53,11 @@ class DeleteOperations(StoreOperations):
     cluster: Cluster
     buckets: BucketRegistry
     versions: VersionStore
+    version_finder: VersionFinder
     commits: ObjectCommitter
     batch_deleter: BatchDeleter
     object_lock: ObjectLockManager
+    replication: ReplicationRequests
 
     @follows_placement
     async def delete(
@@ -68,7 +73,8 @@ class DeleteOperations(StoreOperations):
     ) -> Record | None:
         """Returns the delete marker or tombstone that was written, or the version that was deleted by id.
 
-        `system` annotates the marker. Deleting a missing key succeeds. A locked version raises ObjectLocked.
+        `system` annotates the marker. With a version it means that another cluster sent the deletion, which therefore
+        goes no further. Deleting a missing key succeeds. A locked version raises ObjectLocked.
         """
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.set_for_key(bucket, key)
@@ -80,7 +86,13 @@ class DeleteOperations(StoreOperations):
                 return True
 
             gone = await self._delete_version(
-                placed, info, version, bypass_governance, deadline, is_still_due
+                placed,
+                info,
+                version,
+                bypass_governance,
+                deadline,
+                is_still_due,
+                replicates=not system,
             )
             if gone is None:
                 check_write_preconditions(None, conditions)
@@ -142,6 +154,7 @@ class DeleteOperations(StoreOperations):
     ) -> list[DeleteResult]:
         """Runs the deletions with batched commits. Those of one key take effect in their order."""
         info = await self.buckets.get(bucket, deadline=deadline)
+        replicates = bool(list_deleting_destinations(info.settings))
 
         def removal(one: DeleteRequest) -> BatchDeleteEntry:
             def check(existing: Record | None, _current: bool) -> None:
@@ -162,6 +175,7 @@ class DeleteOperations(StoreOperations):
                     deadline=deadline,
                 ),
                 bypass_governance=one.bypass_governance,
+                is_batchable=not (replicates and one.version),  # it must be recorded first
             )
 
         return await self.batch_deleter.delete_in_order(
@@ -208,6 +222,16 @@ class DeleteOperations(StoreOperations):
         )
         return [one if isinstance(one, HoldfastError) else None for one in outcomes]
 
+    async def was_deleted_by_client(
+        self, bucket: str, key: str, replica_id: str, *, deadline: float
+    ) -> bool:
+        """Returns whether the version's deletion is being replicated, or was a short while ago."""
+        if not await self.replication.has_deletion(bucket, key, replica_id, deadline=deadline):
+            return False
+        placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+        found = await self.version_finder.find(placed, replica_id, inline=False, deadline=deadline)
+        return found is None
+
     async def _delete_version(
         self,
         placed: KeyLocation,
@@ -218,17 +242,23 @@ class DeleteOperations(StoreOperations):
         is_still_due: Callable[[Record, bool], bool] = lambda record, current: True,
         *,
         may_promote: bool = True,
+        replicates: bool = False,
     ) -> Record | None:
         lock = self.object_lock
         document: SystemDocument | None = None
+        queue: Callable[[], Awaitable[None]] | None = None
 
         async def check(record: Record, current: bool) -> None:
-            nonlocal document
+            nonlocal document, queue
             if not is_still_due(record, current):
                 raise PreconditionFailed()
             document = await lock.check_delete_allowed(
                 placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
             )
+            if replicates and list_deleting_destinations(info.settings):
+                protection, times = lock.parse_with_change_times(record, document)
+                if deletion := describe_deletion(info, placed.key, record, protection, times):
+                    queue = await self.replication.prepare_deletion(deletion, deadline=deadline)
 
         gone = await retry_if_bucket_stale(
             self.buckets,
@@ -242,4 +272,6 @@ class DeleteOperations(StoreOperations):
             self.cluster.spawn_task(
                 lock.delete_lock_state(placed.bucket, placed.key, gone, document, deadline=deadline)
             )
+        if queue is not None:
+            await queue()
         return gone

@@ -142,8 +142,8 @@ class EventOperations(MetadataOperations):
         change: Callable[[Record], Record],
         *,
         deadline: float,
-    ) -> None:
-        """Stores the replication status in the record of a version or delete marker."""
+    ) -> bool:
+        """Stores the replication status in the record of a version or delete marker. Returns whether it exists."""
 
         async def find() -> LookupResult:
             placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
@@ -154,6 +154,8 @@ class EventOperations(MetadataOperations):
 
         with suppress(NoSuchVersion):  # deleted meanwhile
             await self.update_without_replicating(bucket, key, find, change, deadline=deadline)
+            return True
+        return False
 
     async def start_replication_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""

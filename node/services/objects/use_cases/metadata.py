@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 
@@ -13,7 +13,24 @@ from node.base.model.cold_storage import with_pre_transition_parts
 from node.base.model.conditions import ConcurrentWrite, build_unchanged_condition
 from node.base.model.object_lock_rules import ObjectLockState
 from node.base.model.objects import Subresource
-from node.base.model.replication_changes import changed_subresources, mark_subresources_changed
+from node.base.model.replication import REPLICATION
+from node.base.model.replication_changes import (
+    find_change_destinations,
+    keeps_newer_changes,
+    mark_after_incoming_change,
+    mark_record_changed,
+    mark_subresources_changed,
+    merge_incoming_tags,
+)
+from node.base.model.replication_conflicts import (
+    IncomingChange,
+    Verdict,
+    change_times,
+    judge_change,
+    rank_protection,
+    with_change_time,
+    with_next_change_time,
+)
 from node.base.model.versions import VERSIONING, version_id_or_null
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
@@ -56,41 +73,46 @@ class MetadataOperations(StoreOperations):
         change: Callable[[Record], Record],
         *,
         version: str = "",
+        sets_tags: bool = False,
+        incoming: IncomingChange | None = None,
         deadline: float,
     ) -> Record:
         """Rewrites an object's record (tags, ACL) and keeps its data.
 
-        `change` runs again after a concurrent write. If it raises, nothing is written.
+        `change` runs again after a concurrent write. If it raises, nothing is written. With `sets_tags`, the tags count
+        as changed now even if they stay the same. `incoming` means that another cluster has set them.
         """
-        return await self._update_and_replicate(
-            bucket, key, change, set(), version, deadline=deadline
-        )
+        settings, now_ns = await self._prepare_change(bucket, deadline)
+
+        def replicated(existing: Record) -> Record:
+            new = change(existing)
+            if incoming is not None:
+                return merge_incoming_tags(existing, new, incoming, settings, key)
+            return mark_record_changed(existing, new, settings, key, now_ns, sets_tags=sets_tags)
+
+        return await self._update_and_queue(bucket, key, replicated, version, deadline=deadline)
+
+    async def _prepare_change(self, bucket: str, deadline: float) -> tuple[Mapping[str, str], int]:
+        """Returns the bucket's settings, and the time of a change or 0 if the bucket is not replicated."""
+        info = await self.buckets.get(bucket, deadline=deadline)
+        if REPLICATION not in info.settings:
+            return info.settings, 0
+        return info.settings, await self.cluster.trusted_clock.make_timestamp_ns()
 
     @follows_placement
-    async def _update_and_replicate(
+    async def _update_and_queue(
         self,
         bucket: str,
         key: str,
         change: Callable[[Record], Record],
-        subresources: Collection[Subresource],
         version: str,
         *,
         deadline: float,
     ) -> Record:
-        """Applies and replicates a client's change. `subresources` lists changes that the record does not show."""
-        info = await self.buckets.get(bucket, deadline=deadline)
-
         async def find() -> LookupResult:
             return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
 
-        def replicated(existing: Record) -> Record:
-            new = change(existing)
-            changed = changed_subresources(existing, new) | set(subresources)
-            return mark_subresources_changed(new, changed, info.settings)
-
-        record = await self.update_without_replicating(
-            bucket, key, find, replicated, deadline=deadline
-        )
+        record = await self.update_without_replicating(bucket, key, find, change, deadline=deadline)
         await self.replication.add_best_effort(bucket, key, record)
         return record
 
@@ -193,21 +215,47 @@ class MetadataOperations(StoreOperations):
         *,
         aspect: Subresource,
         version: str = "",
+        incoming: IncomingChange | None = None,
         deadline: float,
     ) -> ObjectLockState:
-        """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected."""
+        """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected.
+
+        An `incoming` change that loses to the stored value succeeds without effect.
+        """
+        settings, now_ns = await self._prepare_change(bucket, deadline)
+        verdict = Verdict.APPLIED
 
         async def find() -> Record:
             found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
             assert found.record is not None
             return with_pre_transition_parts(found.record)
 
+        def timed(
+            record: Record, state: ObjectLockState, notes: Mapping[str, str]
+        ) -> tuple[ObjectLockState, Mapping[str, str]]:
+            nonlocal verdict
+            if incoming is None:
+                return change(state), with_next_change_time(notes, aspect, now_ns) if now_ns else {}
+            earliest_ns = self.cluster.trusted_clock.earliest_ns()
+            verdict = judge_change(
+                rank_protection(state, aspect, change_times(notes).get(aspect, 0), earliest_ns),
+                rank_protection(incoming.protection, aspect, incoming.time_ns, earliest_ns),
+                keeps_newer=keeps_newer_changes(record, incoming, settings, key),
+            )
+            if verdict is not Verdict.APPLIED:
+                return state, notes
+            return change(state), with_change_time(notes, aspect, incoming.time_ns)
+
+        def mark(record: Record) -> Record:
+            destinations = find_change_destinations(record, settings, key)
+            if incoming is None:
+                return mark_subresources_changed(record, {aspect}, destinations)
+            return mark_after_incoming_change(record, aspect, verdict, destinations)
+
         async def touch(record: Record) -> None:
             known = version_id_or_null(record)
-            await self._update_and_replicate(
-                bucket, key, lambda existing: existing, {aspect}, known, deadline=deadline
-            )
+            await self._update_and_queue(bucket, key, mark, known, deadline=deadline)
 
         return await self.object_lock.update_lock_state(
-            bucket, key, find, touch, change, deadline=deadline
+            bucket, key, find, touch, timed, deadline=deadline
         )

@@ -30,7 +30,8 @@ DOCUMENT_WRITERS = {
         events/event_delivery events/event_outbox migration/job_store migration/job_store migration/job_store
         object_jobs/cold_storage object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
         rebalance/unreadable_moves
-        objects/upload_cleanup replication/resync_progress replication/resync_progress tombstones/passes
+        objects/upload_cleanup replication/deletion_store replication/deletion_store replication/deletion_sweep
+        replication/resync_progress replication/resync_progress tombstones/passes
     """,
 }
 _SETTING = re.compile(

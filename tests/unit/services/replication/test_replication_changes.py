@@ -19,6 +19,7 @@ from node.base.model.objects import Subresource
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.runtime.network.http_client import HttpResponse
+from node.services.replication.destination import PROBE_KEEP_S
 from tests.unit.services.replication.replicating_cluster import (
     ReplicatingCluster,
     bucket,
@@ -211,6 +212,7 @@ def test_third_party_target_gets_changes_of_current_version_only() -> None:
         await put(world, "k", b"2")
         await world.run_delivery()
         world.fault = third_party_target
+        await asyncio.sleep(PROBE_KEEP_S)
         world.requests.clear()
         await tag(world, "k", a="1")
         await tag(world, "k", old.version_id, a="1")
