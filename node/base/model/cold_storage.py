@@ -21,7 +21,7 @@ SUM_BYTES = 8
 _LOCATION, _UNTIL = "cold", "restored"
 
 
-class ColdLocation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class ColdLocation(msgspec.Struct, frozen=True, array_like=True):
     """Where cold data is stored: object `name` in `target` (TARGET/BUCKET). `sums` has each block's XXH3-64.
 
     Those of a large object would not fit into a record. If `has_pages`, they are in further remote objects of

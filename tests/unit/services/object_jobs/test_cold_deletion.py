@@ -86,6 +86,17 @@ def test_data_from_before_versioning_is_freed(versioning: str) -> None:
     run(scenario)
 
 
+def test_an_unversioned_target_needs_only_the_permission_to_delete() -> None:
+    async def scenario(world: ColdCluster) -> None:
+        await transition(world, is_target_versioned=False)
+        await world.delete("k")
+        world.fault = lambda method, url: None if method == "DELETE" and "?" not in url else DENIED
+        await world.sweep()
+        assert await world.list_remote() == [] and not world.get_problem()
+
+    run(scenario)
+
+
 def test_a_version_of_another_writer_stays() -> None:
     async def scenario(world: ColdCluster) -> None:
         name = await transition(world)

@@ -160,7 +160,7 @@ def test_an_upload_that_outlasts_the_grace_period_is_kept(data: bytes) -> None:
         world.intercept = intercept
         node = world.node(1)
         lifecycle = world.spawn(node.process, node.engine.lifecycle.run_once())
-        for _ in range(2):
+        for _ in range(4):
             await asyncio.sleep(GRACE_S * 0.7)
             await world.spawn(node.process, node.engine.cold.run_once())
         assert await world.get_class() == "STANDARD"
@@ -318,6 +318,8 @@ def test_a_slow_restore_runs_once_and_keeps_its_first_parts(monkeypatch) -> None
         await asyncio.sleep(DAY_S / 2)
         assert 'ongoing-request="false"' in (await world.record()).headers[cold.RESTORE_HEADER]
         assert sum(bool(re.search(r"/[0-9a-f]{32}$", url)) for _, url in world.requests) == 9
+        await world.work(1)
+        assert not world.get_problem()
         world.fault = lambda method, url: DENIED
         assert await world.get("k") == IN_PARTS
 
