@@ -165,7 +165,7 @@ def test_the_public_badge_agrees_with_anonymous_access(
         assert request("GET", f"{world.s3_url(1)}/{bucket}").status == (200 if public else 403)
         console.goto("/buckets")
         name = console.get_by_role("rowheader").filter(has=console.get_by_text(bucket, exact=True))
-        expect(name).to_have_text(f"{bucket} Public" if public else bucket)
+        expect(name).to_have_text(f"{bucket}{' Public' * public} No copy elsewhere")
 
     def block(**flags: bool) -> None:
         s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=flags)

@@ -144,6 +144,13 @@ def test_the_summary_follows_the_stored_settings(console: Page, visit: Visit, s3
     check_access(narrow)
 
 
+def test_the_first_page_leads_to_a_bucket_without_a_copy(console: Page, s3: Any) -> None:
+    bucket = new_bucket(s3, "000-uncopied")  # only the first few are named
+    console.goto("/")
+    console.locator("#copies").get_by_role("link", name=bucket).click()
+    expect(console.get_by_text(f"holdfast replication add {bucket} --to")).to_be_visible()
+
+
 def test_every_link_leads_to_its_form(console: Page, s3: Any) -> None:
     console.goto(f"/buckets/{new_bucket(s3, 'linked')}/summary")
     links = console.get_by_role("link", name=re.compile("^Edit "))

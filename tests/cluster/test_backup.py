@@ -13,12 +13,13 @@ import pytest
 from tests.cluster import growing_data as data
 from tests.cluster.dev_cluster import Credentials, DevCluster
 from tests.cluster.snapshots import result_or_code
-from tests.servers.holdfast import PASSWORD, USER, Holdfast
-from tests.servers.process import ROOT, Servers, aws_client, find_program, until
+from tests.interop.remote_targets import create_limited_target, make_policy, read_backup_actions
+from tests.servers.holdfast import Holdfast
+from tests.servers.process import ROOT, Servers, aws_client, until
 
 pytestmark = pytest.mark.timeout(400)
 PAGE = (ROOT / "docs/operate/backup.md").read_text().replace("\\\n", "")
-CREATE, REPLICATE, RESTORE, FINISH = (
+REPLICATE, CREATE, RESTORE, FINISH = (
     [shlex.split(command) for command in re.split(r"\n(?=\w)", block)]
     for block in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 )
@@ -30,9 +31,6 @@ AT = {"Bucket": "photos"}
 
 def start_target(servers):
     target = Holdfast(servers, drives=1)
-    target.s3.create_bucket(**AT, ObjectLockEnabledForBucket=True)
-    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
-    target.s3.put_bucket_encryption(**AT, ServerSideEncryptionConfiguration={"Rules": [rule]})
     for bucket in ("cold-old", "cold-new", "rented"):
         target.s3.create_bucket(Bucket=bucket)
     target.s3.put_object(Bucket="rented", Key="k", Body=b"copied by a client")
@@ -58,8 +56,8 @@ def fill_bucket(node, s3):
     until("the transition", lambda: is_cold(s3))
 
 
-def replicate_unversioned_bucket(s3, target):
-    at = {"Bucket": "early"}
+def replicate_unversioned_bucket(node):
+    s3, at = node.s3, {"Bucket": "early"}
     s3.create_bucket(**at)
     s3.put_object(
         **at,
@@ -68,11 +66,7 @@ def replicate_unversioned_bucket(s3, target):
         ServerSideEncryption="AES256",
         StorageClass="REDUCED_REDUNDANCY",
     )
-    target.create_bucket(**at)
-    for side in (s3, target):
-        side.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
-    rules = json.loads(REPLICATE[-1][-1].replace("photos", "early"))
-    s3.put_bucket_replication(**at, ReplicationConfiguration=rules)
+    node.command("replication", "add", "early", "--to", "backup/renamed", "--yes")
 
 
 def is_cold(s3):
@@ -107,9 +101,11 @@ def test_documented_steps_restore_a_lost_cluster():
     with Servers() as servers, contextlib.chdir(servers.dir):
         (servers.dir / "passphrase.txt").write_text("correct horse\n")
         target = start_target(servers)
+        policy = make_policy(read_backup_actions(), "photos", "docs", "renamed", "rented")
+        limited = create_limited_target(target, policy)
         settings = data.choose_settings() | {
-            "HOLDFAST_REPLICATION_TARGETS": f"backup={target.target}",
-            "HOLDFAST_STORAGE_CLASSES": "COLD=backup/cold-old",
+            "HOLDFAST_REPLICATION_TARGETS": f"backup={limited} cold={target.target}",
+            "HOLDFAST_STORAGE_CLASSES": "COLD=cold/cold-old",
             "HOLDFAST_LIFECYCLE_DAY_S": "1",
             "HOLDFAST_WORKERS": "1",
         }
@@ -121,23 +117,23 @@ def test_documented_steps_restore_a_lost_cluster():
         tenant_keys = account["access_key"], account["secret_key"]
         old.client(keys=tenant_keys).create_bucket(Bucket="rented")
         old.command("bucket", "quota", "rented", "1B")
-        replicate_unversioned_bucket(old.s3, target.s3)
-        for program, *words in REPLICATE:
-            servers.run(
-                [find_program(program), "--endpoint-url", old.url, "--region", "us-east-1", *words],
-                AWS_ACCESS_KEY_ID=USER,
-                AWS_SECRET_ACCESS_KEY=PASSWORD,
-            )
+        replicate_unversioned_bucket(old)
+        for bucket in ("docs", "forgotten"):
+            old.s3.create_bucket(Bucket=bucket)
+        run_commands(old, [[*command, "--yes"] for command in REPLICATE])
         until("replication", lambda: is_replicated(old), step_s=0.5)
-        until("the early object", lambda: target.s3.list_objects_v2(Bucket="early")["KeyCount"])
-        run_commands(old, CREATE)
+        until("the early object", lambda: target.s3.list_objects_v2(Bucket="renamed")["KeyCount"])
+        assert "not replicated: forgotten, rented\n" in old.command(*CREATE[0][1:])
         identities, bucket = data.describe_identities(old.iam), data.describe_bucket(app, "photos")
         old.stop()
         assert "admin:CreateBackup" in (servers.dir / "audit").read_text()
 
-        settings["HOLDFAST_STORAGE_CLASSES"] = "COLD=backup/cold-new"
+        settings["HOLDFAST_STORAGE_CLASSES"] = "COLD=cold/cold-new"
         new = servers.enter_context(DevCluster(nodes=2, drives=1, credentials=NEW_ROOT, **settings))
-        run_commands(new, RESTORE * 2)
+        run_commands(new, RESTORE)
+        for _, *words in RESTORE:
+            again = new.run(*words)
+            assert again.returncode == 0 and "forgotten" in again.stderr, again
         app, tenant = (aws_client("s3", new.s3_url(2), keys) for keys in (app_keys, tenant_keys))
         assert tenant.get_object(Bucket="rented", Key="k")["Body"].read() == b"copied by a client"
         assert result_or_code(lambda: app.get_object(Bucket="rented", Key="k")) == "AccessDenied"
@@ -174,4 +170,4 @@ def test_documented_steps_restore_a_lost_cluster():
         new.kill(2)
         until("the loss of the write quorum", lambda: not new.ready(1))
         run_commands(new, CREATE)
-        assert "buckets 4" in new.command(*RESTORE[0][1:], "--dry-run")
+        assert "buckets 6" in new.command(*RESTORE[0][1:], "--dry-run")

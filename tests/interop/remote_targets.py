@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from tests.servers import minio
@@ -25,6 +25,30 @@ def documented_policy(begin: str, end: str, *, without: str = "\0") -> str:
     assert actions, begin
     statement = {"Effect": "Allow", "Action": actions, "Resource": "arn:aws:s3:::*/*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+
+def read_backup_actions(*, without: str = "\0") -> set[str]:
+    """Returns the actions that the manual on backups gives the target's key, except for the rows with a phrase."""
+    page = (ROOT / "docs/operate/backup.md").read_text()
+    table = page.partition("Allow these actions on")[2].partition("The check stores")[0]
+    rows = [row for row in table.splitlines() if without not in row]
+    actions = set(re.findall(r"`(s3:\w+)`", "\n".join(rows)))
+    assert actions
+    return actions
+
+
+def make_policy(actions: Iterable[str], *buckets: str) -> str:
+    resources = [f"arn:aws:s3:::{name}{keys}" for name in buckets for keys in ("", "/*")]
+    statement = {"Effect": "Allow", "Action": sorted(actions), "Resource": resources}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+
+def create_limited_target(node: Holdfast, policy: str) -> str:
+    """Creates the user `limited` with the inline policy `copies`, and returns the node's URL with its key."""
+    node.iam.create_user(UserName=KEYS[0])
+    node.iam.put_user_policy(UserName=KEYS[0], PolicyName="copies", PolicyDocument=policy)
+    key = node.iam.create_access_key(UserName=KEYS[0])["AccessKey"]
+    return target_url(node.url, (key["AccessKeyId"], key["SecretAccessKey"]), "us-east-1")
 
 
 def target_url(url: str, keys: Sequence[str] = KEYS, region: str = REGION) -> str:

@@ -20,8 +20,8 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
     (("import-bucket-metadata",), "use `holdfast bucket import ARCHIVE`"),
     (
         ("site-replication", "remote-target", "replication", "bandwidth"),
-        "name the other site in HOLDFAST_REPLICATION_TARGETS, and add rules to each bucket with "
-        "`aws s3api put-bucket-replication`",
+        "name the other site in HOLDFAST_REPLICATION_TARGETS, and run "
+        "`holdfast replication add BUCKET... --to TARGET`",
     ),
     (("tier",), "define cold storage in HOLDFAST_STORAGE_CLASSES, and use it in lifecycle rules"),
     (("pools", "rebalance"), "use `holdfast pool`; data is rebalanced automatically"),

@@ -20,7 +20,7 @@ from node.base.model.replication import (
 )
 
 _ALL_INTERFACES = ("", "0.0.0.0", "::")
-EVERYTHING = ReplicationFilter()
+_EVERYTHING = ReplicationFilter()
 
 
 class CopyGap(StrEnum):
@@ -38,7 +38,7 @@ def find_copy_gap(settings: Mapping[str, str], own_targets: Collection[str]) -> 
     if not elsewhere:
         return CopyGap.SAME_STORE if rules else CopyGap.NO_RULE
     uses_kms = settings.get(DEFAULT_ENCRYPTION, "").partition(" ")[0] == SseMethod.KMS
-    destinations = {rule.destination for rule in elsewhere}
+    destinations = {rule.destination for rule in elsewhere if rule.filter == _EVERYTHING}
     is_whole = any(covers_bucket(elsewhere, each, with_kms=uses_kms) for each in destinations)
     return None if is_whole else CopyGap.PARTIAL
 
@@ -54,7 +54,7 @@ def covers_bucket(rules: Iterable[ReplicationRule], destination: str, *, with_km
             continue
         if with_kms and not rule.kms:
             return False
-        if rule.filter == EVERYTHING:
+        if rule.filter == _EVERYTHING:
             return True
     return False
 

@@ -24,10 +24,11 @@ from node.runtime.network.http_client import HttpResponse
 from node.services.remote_s3.client import Pairs, RemoteBucket, error_from_response
 
 _UPLOAD_ID = re.compile(rb"<UploadId>([^<]+)</UploadId>")
+_ABSENT = re.compile(rb"<Code>NoSuch(?:Key|Version)</Code>")
 _NULL = ("versionId", "null")
 _NO_UPLOAD = ("uploadId", "bm9uZQ")
 _NO_TAGS = b"<Tagging><TagSet></TagSet></Tagging>"
-_REPLICA = {REPLICA_HEADER: str(ReplicaOrigin("0" * 48, 0))}
+_REPLICA = {REPLICA_HEADER: str(ReplicaOrigin("f" * 48, 0))}  # the oldest possible version
 _IF_EXISTS = {"if-match": "*"}
 _MAY_UPLOAD = ("s3:PutObject", "s3:AbortMultipartUpload")
 
@@ -51,6 +52,7 @@ class _Probe:
     body: bytes = b""
     after: tuple[str, ...] = ()
     on_bucket: bool = False
+    absent_means_denied: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +139,8 @@ class PermissionCheck:
         )
         if probe.method == "POST" and response.status == 200:
             await self._abort_upload(response)
-        return is_denied(response)
+        is_absent = _ABSENT.search(response.body) is not None
+        return is_denied(response) or (probe.absent_means_denied and is_absent)
 
     async def _abort_upload(self, begun: HttpResponse) -> None:
         for upload_id in map(bytes.decode, _UPLOAD_ID.findall(begun.body)):
@@ -167,7 +170,7 @@ def _define_probes(kind: ServerKind, version: str, now_s: float) -> dict[str, _P
         "x-amz-object-lock-mode": "GOVERNANCE",
         "x-amz-object-lock-retain-until-date": until,
     }
-    tagging, acl, private = ("tagging", ""), ("acl", ""), {"x-amz-acl": "private"}
+    tagging = ("tagging", "")
     probes = {
         "s3:ListBucket": on_bucket(("max-keys", "1")),
         "s3:ListBucketVersions": on_bucket(("versions", ""), ("max-keys", "1")),
@@ -179,8 +182,6 @@ def _define_probes(kind: ServerKind, version: str, now_s: float) -> dict[str, _P
         "s3:PutObjectRetention": upload(retention),
         "s3:PutObjectLegalHold": upload({"x-amz-object-lock-legal-hold": "OFF"}),
         "s3:PutObjectVersionTagging": _Probe("PUT", (tagging, _NULL), {}, _NO_TAGS, may_list),
-        "s3:PutObjectAcl": _Probe("PUT", (acl,), private, after=may_list),
-        "s3:PutObjectVersionAcl": _Probe("PUT", (acl, _NULL), private, after=may_list),
         "s3:GetObject": read(),
         "s3:GetObjectVersion": read(_NULL),
         "s3:GetObjectTagging": read(tagging),
@@ -190,7 +191,11 @@ def _define_probes(kind: ServerKind, version: str, now_s: float) -> dict[str, _P
     }
     # A plain DELETE would leave a delete marker, and not every server obeys If-Match.
     if kind is ServerKind.HOLDFAST:
+        # A reader gets as far as the invalid part number. Others may only learn that the key is missing.
+        no_part = ("partNumber", "0")
         probes |= {
+            "s3:GetObject": _Probe("GET", (no_part,), absent_means_denied=True),
+            "s3:GetObjectVersion": _Probe("GET", (no_part, _NULL), absent_means_denied=True),
             "s3:DeleteObject": _Probe("DELETE", (), {**_IF_EXISTS, REPLICA_HEADER: "invalid"}),
             "s3:ReplicateDelete": _Probe(
                 "DELETE", (), _IF_EXISTS | _REPLICA, after=("s3:DeleteObject", *may_list)
@@ -198,7 +203,9 @@ def _define_probes(kind: ServerKind, version: str, now_s: float) -> dict[str, _P
             "s3:ReplicateObject": upload(_REPLICA),
         }
     elif kind is ServerKind.MINIO:
-        # MinIO has one action each for keys and their versions.
+        # MinIO has one action each for keys and their versions, and checks no legal hold when an upload starts.
+        hold = b"<LegalHold><Status>OFF</Status></LegalHold>"
+        probes["s3:PutObjectLegalHold"] = _Probe("PUT", (("legal-hold", ""),), {}, hold)
         probes["s3:DeleteObject"] = _Probe("DELETE", (("versionId", version),))
         probes["s3:PutObjectTagging"] = _Probe("PUT", (tagging,), {}, _NO_TAGS)
         del probes["s3:PutObjectVersionTagging"]

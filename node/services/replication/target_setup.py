@@ -187,6 +187,10 @@ class RemoteBucketSetup:
         for purpose, group in _OPTIONAL.items():
             if denied := [action for action in group if action in found.denied]:
                 report.warnings.append(f"for {purpose}, the access key needs {', '.join(denied)}")
+        if self._source.acls and self._kind is not ServerKind.MINIO:
+            report.warnings.append(
+                f"to copy ACLs, the access key needs {', '.join(_FOR_ACLS)}, which cannot be checked"
+            )
         if unchecked := [action for action in required if action in found.unchecked]:
             blockers = sorted({each for action in unchecked for each in found.unchecked[action]})
             report.warnings.append(

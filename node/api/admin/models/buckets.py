@@ -10,7 +10,8 @@ from node.api.admin.models.base import ApiModel
 class Bucket(ApiModel):
     """A bucket with its usage and quota. Unknown values are None, and a quota of 0 means no limit.
 
-    Usage, owner and quota are omitted for callers who may not list the bucket.
+    Usage, owner and quota are omitted for callers who may not list the bucket. `copy_gap` is the `gap` of
+    `BucketCopies`.
     """
 
     name: str
@@ -23,6 +24,7 @@ class Bucket(ApiModel):
     quota_bytes: int = 0
     quota_objects: int = 0
     public: bool | None = None
+    copy_gap: str = ""
 
 
 class BucketList(ApiModel):

@@ -16,6 +16,7 @@ from node.base.errors import HoldfastError
 from node.base.model.archives import require_small_archive
 from node.base.model.bucket_import import ImportOptions
 from node.base.model.buckets import BucketInfo, BucketUsage, Quota
+from node.base.model.copy_coverage import find_copy_gap
 from node.base.model.names import check_bucket_name
 from node.services.buckets.quota import get_quota, set_quota
 
@@ -30,8 +31,9 @@ async def describe_buckets_with_usage(
             usage = await services.store.get_usage([each.name for each in found], deadline=deadline)
         except HoldfastError as error:
             services.log.info("bucket usage unavailable", error=str(error))
+    own = services.admin.replication_targets.list_own_targets()
     return tuple(
-        [await describe_bucket(services, each, usage.get(each.name), deadline) for each in found]
+        [await describe_bucket(services, b, usage.get(b.name), own, deadline) for b in found]
     )
 
 
@@ -55,7 +57,11 @@ async def list_visible_buckets(
 
 
 async def describe_bucket(
-    services: RouteServices, info: BucketInfo, usage: BucketUsage | None, deadline: float
+    services: RouteServices,
+    info: BucketInfo,
+    usage: BucketUsage | None,
+    own_targets: Sequence[str],
+    deadline: float,
 ) -> models.Bucket:
     quota = get_quota(info.settings)
     try:
@@ -73,6 +79,7 @@ async def describe_bucket(
         quota_bytes=quota.size_bytes,
         quota_objects=quota.objects,
         public=public,
+        copy_gap=find_copy_gap(info.settings, own_targets) or "",
     )
 
 

@@ -165,6 +165,9 @@ def _list_local_warnings(info: BucketInfo, destination: str) -> list[str]:
         warnings.append(
             f"only what the role {replication_rules.get_role(info.settings)} may replicate is copied"
         )
+    has_rule = any(rule.destination == destination for rule in get_enabled_rules(info.settings))
+    if has_rule and not _has_whole_rule(info, destination):
+        warnings.append(f"{destination} also gets the objects that the existing rules leave out")
     if not replication_rules.sends_delete_markers(info.settings, destination):
         warnings.append(f"as in an existing rule, deletions are not sent to {destination}")
     if MIGRATION in info.settings:

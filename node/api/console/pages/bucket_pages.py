@@ -8,12 +8,27 @@ from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
+from node.api.admin import models
 from node.api.admin.routes.buckets import list_visible_buckets
-from node.api.admin.services import get_request_deadline
+from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console.object_routes import list_objects_page
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
+from node.base.errors import HoldfastError
+from node.base.model.copy_coverage import find_copy_gap
+from node.base.model.replication import REPLICATION
 
 NAVIGATION = (MenuEntry(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)
+_STATUS_TIMEOUT_S = 2.0  # the rest of the summary must still appear
+
+
+async def _fetch_replication_status(
+    services: RouteServices, bucket: str, deadline: float
+) -> models.ReplicationStatus:
+    deadline = min(deadline, services.clock.monotonic() + _STATUS_TIMEOUT_S)
+    try:
+        return await services.admin.replication.replication_status(bucket, deadline=deadline)
+    except HoldfastError as error:
+        return models.ReplicationStatus(bucket=bucket, problem=f"the status is unknown ({error})")
 
 
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
@@ -57,15 +72,21 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         """Renders the summary. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
         deadline = get_request_deadline(request)
-        status = 200
+        status, copy_gap, replication = 200, None, None
         try:
-            await services.data.head_bucket(
+            info = await services.data.head_bucket(
                 request.scope, requester.caller, bucket, deadline=deadline
             )
         except AuthError as error:
             if error.code != "AccessDenied":
                 raise
             status = 403  # a user who may not list the whole bucket may still read some settings
+        else:
+            own_targets = services.admin.replication_targets.list_own_targets()
+            copy_gap = find_copy_gap(info.settings, own_targets)
+            may_read = access.is_allowed(request, requester, "admin:GetReplication")
+            if REPLICATION in info.settings and may_read:
+                replication = await _fetch_replication_status(services, bucket, deadline)
         s3 = services.data.services
         page = pages.render(
             request,
@@ -73,6 +94,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             requester,
             bucket=bucket,
             may_limit=access.is_allowed(request, requester, "admin:SetBucketQuota"),
+            copy_gap=copy_gap,
+            replication=replication,
             website_domain=services.settings.website_domain or "",
             cors_origins=s3.cors_origins if s3.minio_compatible else (),
         )

@@ -336,6 +336,8 @@ ACTIONS = {
     "POST /api/buckets/{bucket}/links": ("s3:GetObject", PHOTOS + "/a"),
     "POST /api/buckets/{bucket}/zip": ("s3:GetObject", PHOTOS + "/a"),
     "POST /api/buckets/{bucket}/operations/{operation}": ("s3:GetObjectTagging", PHOTOS + "/a"),
+    "POST /admin/v1/replication/{bucket}/add": ("s3:PutReplicationConfiguration", PHOTOS),
+    "POST /admin/v1/replication/{bucket}/remove": ("s3:PutReplicationConfiguration", PHOTOS),
     "DELETE /api/buckets/{bucket}": ("s3:DeleteBucket", PHOTOS),
 }
 
