@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable
 from typing import Annotated
 
 import typer
@@ -39,15 +39,15 @@ def _verify(
 ) -> None:
     """Compare the bucket with the listing of each destination, and wait for the result.
 
-    Exits with code 1 if a copy is incomplete or cannot be compared. Versions that are being sent do not count as
-    missing, unless replication is blocked. The comparison continues if you interrupt this command.
+    Exits with code 0 if every version that was written before the command began is there, and 1 otherwise. It waits
+    for pending versions, unless none arrives for a minute. The comparison continues if you interrupt this command.
     """
     started = _start_scan(api, bucket, "verify", content)
-    response = _follow_scan(api, started, _is_scanning)
+    response, is_delivered = _follow_scan(api, started)
     _print_status(response, as_json)
     begun_s = decode_response(responses.ReplicationStatus, started).resync.begun_s or 0.0
     status = decode_response(responses.ReplicationStatus, response)
-    if not is_copy_complete(status, since_s=begun_s, content=content):
+    if not (is_delivered and is_copy_complete(status, since_s=begun_s, content=content)):
         raise typer.Exit(1)
 
 
@@ -61,7 +61,7 @@ def _start_resync(
     """
     response = _start_scan(api, bucket, "resync", content)
     if make_plain_console().is_terminal and not as_json:
-        response = _follow_scan(api, response, _is_resync_busy)
+        response, _ = _follow_scan(api, response)
     _print_status(response, as_json)
 
 
@@ -70,34 +70,33 @@ def _start_scan(api: AdminApi, bucket: str, kind: str, content: bool) -> object:
     return api.request("POST", f"{_replication_url_path(bucket)}/{kind}", query=query)
 
 
-def _follow_scan(
-    api: AdminApi, response: object, is_busy: Callable[[responses.ReplicationStatus], bool]
-) -> object:
-    """Returns the status once the scan has ended or stalled. It then continues when the cause is gone."""
+def _follow_scan(api: AdminApi, response: object) -> tuple[object, bool]:
+    """Waits for the scan, and for the versions that were queued at its end.
+
+    Returns the last status, and False if it has stopped waiting. The work then continues once the cause is gone.
+    """
     status = decode_response(responses.ReplicationStatus, response)
-    progressed_at = time.monotonic()
+    progressed_at = scanning_at = time.monotonic()
+    fewest = math.inf
     with make_plain_console(err=True).status("", spinner="line") as line:
-        while is_busy(status) and time.monotonic() - progressed_at < RESYNC_STALL_TIMEOUT_S:
+        # During a migration, a resync lasts until the operator finishes that.
+        while not (status.migrating and status.resync.everything):
+            now, pending = time.monotonic(), _count_pending(status)
+            if not status.resync.finished_s:
+                scanning_at = now
+            elif all((row.oldest_s or 0.0) <= now - scanning_at for row in status.destinations):
+                return response, True
+            elif status.problem:
+                break
+            if pending < fewest or not (status.resync.finished_s or status.resync.blocked):
+                fewest, progressed_at = pending, now
+            elif now - progressed_at > RESYNC_STALL_TIMEOUT_S:
+                break
             line.update(make_text(_format_progress(status)))
             time.sleep(RESYNC_POLL_S)
             response = api.request("GET", _replication_url_path(status.bucket))
-            status, before = decode_response(responses.ReplicationStatus, response), status
-            is_blocked = status.resync.blocked or (status.problem and status.resync.finished_s)
-            if not is_blocked or _count_pending(status) < _count_pending(before):
-                progressed_at = time.monotonic()
-    return response
-
-
-def _is_scanning(status: responses.ReplicationStatus) -> bool:
-    """During a migration, a resync lasts until the operator finishes that."""
-    return not (status.resync.finished_s or (status.migrating and status.resync.everything))
-
-
-def _is_resync_busy(status: responses.ReplicationStatus) -> bool:
-    """Does not wait for what clients have written since the resync ended."""
-    since_s = time.time() - (status.resync.finished_s or 0.0)
-    is_sending = any((row.oldest_s or 0.0) > since_s for row in status.destinations if row.waiting)
-    return _is_scanning(status) or (is_sending and not status.migrating)
+            status = decode_response(responses.ReplicationStatus, response)
+    return response, False
 
 
 def _count_pending(status: responses.ReplicationStatus) -> int:

@@ -13,10 +13,10 @@ def _count_differences(row: responses.DestinationBacklog) -> int:
 
 
 def is_copy_complete(status: responses.ReplicationStatus, *, since_s: float, content: bool) -> bool:
-    """Returns whether every destination was compared since `since_s`, and lacks only what is being sent."""
+    """Returns whether every destination was compared since `since_s`, and lacks at most pending versions."""
     return (
         bool(status.destinations)
-        and not (status.problem or status.migrating)
+        and not status.migrating
         and all(
             ((row.content_verified_s if content else row.verified_s) or 0.0) >= since_s
             and not (row.problem or row.is_bucket_absent or _count_differences(row))
@@ -61,7 +61,8 @@ def _describe_comparison(row: responses.DestinationBacklog, now_s: float) -> Ite
         return f"{format_duration(max(now_s - time_s, 0.0))} ago"
 
     if row.verified_s:
-        verdict = "the copy is INCOMPLETE" if _count_differences(row) else "nothing is missing"
+        verdict = "only pending ones are missing" if row.waiting else "nothing is missing"
+        verdict = "the copy is INCOMPLETE" if _count_differences(row) else verdict
         found = format_count(row.present, "version")
         yield f"last verified {ago(row.verified_s)}: {found} found there, {verdict}"
     else:

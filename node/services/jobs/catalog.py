@@ -74,7 +74,7 @@ _JOBS = (
     JobSpec("replication", limits.EVENTS_INTERVAL_S, 60.0, share=100, unit="objects",
             operations=(Operation.REPLICATION,), description="Copies objects to remote targets."),
     JobSpec("resync", 3.0, DAY_S, share=25, unit="objects",
-            operations=(Operation.REPLICATION,), description="Finds objects to replicate."),
+            operations=(Operation.REPLICATION,), description="Compares buckets with their copies."),
     JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
             operations=(Operation.TAKEOVER, Operation.LIVE_MIGRATION, Operation.RESTORE),
             description="Copies buckets from other servers."),

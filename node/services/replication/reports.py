@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 
 import msgspec
 
@@ -83,7 +84,7 @@ class ReportStore:
 
 
 class ReportMonitor:
-    """Keeps the reports that need attention on the leader node. An idle refresh reads only those."""
+    """Keeps the reports that need attention on the leader node."""
 
     def __init__(
         self, store: ReportStore, buckets: BucketRegistry, lister: KeyLister, clock: Clock
@@ -93,13 +94,15 @@ class ReportMonitor:
         self._lister = lister
         self._clock = clock
         self._versions: dict[str, int] = {}  # of the documents, by bucket
-        self._troubled: dict[str, tuple[int, Reports]] = {}  # with the bucket's generation
+        self._troubled: dict[str, Reports] = {}  # in the order in which they were read
+        self._changed: set[str] = set()
+        buckets.cache.change_listeners.append(self._note_change)
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
 
     def clear(self) -> None:
-        self._versions, self._troubled = {}, {}
+        self._versions, self._troubled, self._changed = {}, {}, set()
 
     async def read_changed(self) -> list[str]:
         """Returns the buckets among them with a destination that has never been compared."""
@@ -113,14 +116,15 @@ class ReportMonitor:
                     uncompared.append(bucket)
         return uncompared
 
+    def _note_change(self, bucket: str) -> None:
+        if bucket in self._troubled:
+            self._changed.add(bucket)
+
     async def follow_rule_changes(self) -> None:
-        """Ends the problems of rules and buckets that were deleted."""
-        for bucket in sorted(self._troubled)[:_MAX_REPORTED]:
-            with suppress(NoSuchBucket):
-                info = await self._buckets.get(bucket, deadline=self._new_deadline())
-                if info.generation == self._troubled[bucket][0]:
-                    continue
-            await self.read_bucket(bucket)
+        """Ends the problems of deleted rules and buckets. A notice can be lost, so each call also reads one in turn."""
+        self._changed.update(islice(self._troubled, 1))
+        while self._changed:
+            await self.read_bucket(self._changed.pop())
 
     async def read_bucket(self, bucket: str) -> Reports:
         try:
@@ -129,10 +133,9 @@ class ReportMonitor:
             self._troubled.pop(bucket, None)
             return {}
         reports = await self._store.read(info, deadline=self._new_deadline())
+        self._troubled.pop(bucket, None)
         if any(one.error or one.describe_differences() for one in reports.values()):
-            self._troubled[bucket] = info.generation, reports
-        else:
-            self._troubled.pop(bucket, None)
+            self._troubled[bucket] = reports
         return reports
 
     def list_problems(self) -> Iterator[Problem]:
@@ -141,7 +144,7 @@ class ReportMonitor:
             yield from problems[bucket]
 
     def _list_problems_of(self, bucket: str) -> Iterator[Problem]:
-        for name, report in self._troubled[bucket][1].items():
+        for name, report in self._troubled[bucket].items():
             if differences := report.describe_differences():
                 summary = f"the copy of {bucket} at {name} is incomplete (versions: {differences})"
                 remedy = (

@@ -717,6 +717,32 @@ def test_replication_status_shows_backlog_and_cause(node: str) -> None:
         assert "resync in progress: 1,200 versions scanned, 7 queued" in shown
 
 
+@pytest.mark.parametrize(
+    ("row", "more", "code"),
+    [
+        ({"expired": 2, "excluded": 1}, {}, 0),
+        ({"verified_s": 4.0}, {}, 1),  # an older node has finished the scan
+        ({"unsent": 1}, {}, 1),
+        ({"problem": "it is down"}, {}, 1),
+        ({"waiting": 1, "oldest_s": 90.0}, {}, 1),
+        ({}, {"migrating": True}, 1),
+        ({}, {"destinations": []}, 1),
+        ({}, {"resync": {"begun_s": 5.0, "blocked": "paused"}}, 1),
+    ],
+)
+def test_replication_verify_succeeds_only_for_a_complete_copy(
+    node: str, row: dict, more: dict, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cli.replication.RESYNC_POLL_S", 0.01)
+    monkeypatch.setattr("node.cli.replication.RESYNC_STALL_TIMEOUT_S", 0.05)
+    there = {"name": "backup/photos", "verified_s": 5.0, "present": 3, **row}
+    scan = {"begun_s": 5.0, "finished_s": 6.0}
+    answer = {"bucket": "photos", "destinations": [there], "resync": scan, **more}
+    path = "/admin/v1/replication/photos"
+    Node.answers = {path: (200, answer), f"{path}/verify": (200, answer)}
+    assert run("replication", "verify", "photos", "--console", node, **ROOT).exit_code == code
+
+
 MIGRATION = {
     "bucket": "photos", "source": "old/photos", "state": "working", "task": "copy", "nodes": ["n1"],
     "whole": False, "waits": "old/photos answered 503 SlowDown", "versions": 1200, "size_bytes": 2048,

@@ -68,6 +68,7 @@ KNOWN = {
     "services/repair/tombstones/collector.py": 1,
     "services/repair/usage_recount.py": 1,
     "services/repair/work_assignment.py": 1,
+    "services/replication/reports.py": 1,
     "services/replication/resync.py": 5,
     "services/replication/resync_progress.py": 1,
     "storage_engine/catalog/backlog.py": 1,
