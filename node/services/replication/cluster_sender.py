@@ -6,6 +6,7 @@ and waits for the result. If that node fails or cannot use the target, another o
 
 from __future__ import annotations
 
+import asyncio
 import math
 import zlib
 from collections import Counter
@@ -60,6 +61,8 @@ class ClusterSender:
         self._running: Counter[tuple[str, str, SizeClass]] = Counter()  # by node, target and size
         self._failures: dict[tuple[str, str], tuple[float, str]] = {}  # by node and target
         self._windows: dict[str, float] = {}  # the reduced limits of targets that have failed
+        self._requests: dict[asyncio.Task[object], str | None] = {}  # with their leaders
+        cluster.membership.add_peer_status_listener(self._cancel_requests_of_former_leaders)
         dispatcher.register_handler(_HANDLER, self._handle_request, in_workers=False)
         for target, server in endpoints.servers.items():
             cluster.membership.set_heartbeat_value(
@@ -84,7 +87,7 @@ class ClusterSender:
         """Sends less to a target that fails, because it may be overloaded."""
         if failure is None and target in self._windows:
             self._windows[target] += _GROWTH_PER_SUCCESS
-        elif failure is not None and failure.affects_target:
+        elif failure is not None and failure.affects_target and failure.text:
             running = sum(count for (_, name, _), count in self._running.items() if name == target)
             self._windows[target] = max(running / 2, MIN_CONCURRENCY)
 
@@ -133,7 +136,6 @@ class ClusterSender:
                     self._failures[first, target] = self._clock.monotonic(), text
                 if failure is not None and not failure.text:
                     failure = DeliveryFailure(text, affects_target=True)
-        self._adapt_window(target, failure)
         return failure
 
     async def _deliver_from(self, node: str, event: NotificationEvent) -> DeliveryFailure | None:
@@ -150,6 +152,7 @@ class ClusterSender:
             self._running[key] -= 1
         if failure is None:
             self._failures.pop((node, target), None)
+        self._adapt_window(target, failure)
         return failure
 
     async def _deliver_from_peer(
@@ -164,7 +167,19 @@ class ClusterSender:
         return failure
 
     async def _handle_request(self, payload: bytes) -> bytes:
-        return msgspec.msgpack.encode(await self._replicator.deliver(_decode_event(payload)))
+        task = asyncio.current_task()
+        assert task is not None
+        self._requests[task] = self._cluster.find_leader()
+        try:
+            return msgspec.msgpack.encode(await self._replicator.deliver(_decode_event(payload)))
+        finally:
+            del self._requests[task]
+
+    def _cancel_requests_of_former_leaders(self, *_change: object) -> None:
+        """The next leader sends these versions again, and must not be overtaken by their older uploads."""
+        for task, leader in list(self._requests.items()):
+            if leader != self._cluster.find_leader():
+                task.cancel()
 
     async def mark_undeliverable(self, event: NotificationEvent) -> None:
         await self._replicator.mark_undeliverable(event)

@@ -17,7 +17,7 @@ from xml.sax.saxutils import escape
 from node.base.errors import CodedError, HoldfastError, TargetFailed
 from node.base.limits import REPLICATION_OPEN_S
 from node.base.model.notifications import NotificationEvent
-from node.base.model.object_lock_rules import ObjectLockState
+from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_lock_state
 from node.base.model.objects import ObjectReader
 from node.base.model.replication import (
     LATE,
@@ -95,12 +95,15 @@ class VersionSender:
     async def get_object_lock_state(
         self, event: NotificationEvent, record: Record
     ) -> ObjectLockState:
-        protection = await self._objects.get_object_lock_state(
-            event.bucket, event.key, record, deadline=self._new_deadline()
-        )
-        return without_expired_retention(
-            protection, self._objects.cluster.trusted_clock.earliest_s()
-        )
+        objects, deadline = self._objects, self._new_deadline()
+        info = await objects.get_cached_bucket(event.bucket, deadline=deadline)
+        protection = initial_lock_state(record)
+        # This saves a read. If Object Lock has just been enabled, each change has an event of its own.
+        if OBJECT_LOCK in info.settings or not event.target:
+            protection = await objects.get_object_lock_state(
+                event.bucket, event.key, record, deadline=deadline
+            )
+        return without_expired_retention(protection, objects.cluster.trusted_clock.earliest_s())
 
     async def copy_version_to(
         self,

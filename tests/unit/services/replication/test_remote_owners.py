@@ -204,6 +204,24 @@ async def test_deleting_a_colliding_rule_ends_the_problem_and_sends_nothing(worl
 
 
 @simulated
+async def test_a_node_that_sends_for_the_leader_reports_a_collision_until_it_ends(world):
+    await collide(world)
+    guard = world.node(3).maintenance.collisions
+
+    async def review(_objects, _deadline):
+        assert guard.is_due()
+        await guard.run_once()
+        return [problem.code for problem in guard.list_problems()]
+
+    with pytest.raises(CodedError):
+        await world.on(3, lambda _, d: guard.admit_delivery("theirs", "default/there", deadline=d))
+    assert await world.on(3, review) == ["ReplicationCollision"]
+    await world.remove_rule("theirs")
+    await asyncio.sleep(MAX_EVENTS_BACKOFF_S)
+    assert await world.on(3, review) == [] and not guard.is_due()
+
+
+@simulated
 async def test_a_removed_accounts_rule_does_not_gain_the_default_accounts_destination(world):
     await collide(world)
     await world.on(1, lambda _, d: world.accounts.delete_account("acme", deadline=d))
