@@ -25,6 +25,7 @@ KNOWN = {
     "api/s3/operations/condition_keys.py": 1,
     "api/s3/pipeline.py": 2,
     "app/admin/metrics_history.py": 1,
+    "app/admin/replication_targets.py": 1,
     "app/alerting/failed_start.py": 3,
     "app/alerting/notifier.py": 5,
     "app/audit.py": 1,
