@@ -15,6 +15,7 @@ import pytest
 from botocore.exceptions import ClientError
 from playwright.sync_api import Locator, Page, expect
 
+from node.api.admin.replication_rules import with_rule_for
 from tests.browser.conftest import Visit, allow, new_user, policy
 
 BUCKET, LOGS = "every-form", "every-form-logs"
@@ -88,7 +89,8 @@ def _replication(found: Any) -> list[Any]:
     role, (rule,) = (found["ReplicationConfiguration"][name] for name in ("Role", "Rules"))
     target, _, bucket = rule["Destination"]["Bucket"].split(":")[3:]
     deletes = rule["DeleteMarkerReplication"]["Status"]
-    return [target, bucket, role, rule["Filter"]["Prefix"], deletes, rule["Status"]]
+    existing = rule.get("ExistingObjectReplication", {}).get("Status")
+    return [target, bucket, role, rule["Filter"]["Prefix"], deletes, existing, "", rule["Status"]]
 
 
 def _logging(found: Any) -> list[Any]:
@@ -150,7 +152,7 @@ CASES = {
         "bucket_replication",
         {"ReplicationConfiguration": {"Role": "none", "Rules": [{
             "ID": "all", "Priority": 7, "Status": "Disabled", "Filter": {"Prefix": "in/"},
-            "DeleteMarkerReplication": {"Status": "Disabled"},
+            "DeleteMarkerReplication": {"Status": "Disabled"}, "ExistingObjectReplication": {"Status": "Enabled"},
             "Destination": {"Bucket": "arn:aws:s3:backup::photos"}}]}},
         _replication, ("Prefix", "out/", "in/")),
     "Website": Case(
@@ -298,6 +300,16 @@ def test_setting_that_the_form_cannot_show_opens_as_xml(console: Page, api: Api)
     document.fill(document.input_value().replace("a/", "b/"))
     save(card, "Saved")
     assert api.get("bucket_logging") == {"LoggingEnabled": logs | {"TargetPrefix": "b/"}}
+
+
+def test_the_rule_of_replication_add_opens_in_the_form(console: Page, api: Api) -> None:
+    api.put("bucket_versioning", CASES["Versioning"].stored)
+    path = f"/api/buckets/{BUCKET}/operations/PutBucketReplication"
+    console.goto("/buckets")
+    token = {"x-csrf-token": console.locator("meta[name=csrf]").get_attribute("content") or ""}
+    assert console.request.post(path, data=with_rule_for({}, "backup/photos"), headers=token).ok
+    card = card_of(console, "Replication rules", "copies")
+    expect(card.get_by_label("Objects with SSE-KMS")).to_have_value("Enabled")
 
 
 def test_a_change_by_someone_else_is_not_overwritten(console: Page, api: Api) -> None:

@@ -14,6 +14,7 @@ const ON_OFF = { false: "Off", true: "On" };
 const STATUS = { "": "Disabled", Enabled: "Enabled" };
 const RULE_STATUS = { Enabled: "Enabled", Disabled: "Disabled" };
 const enabled = (rule) => rule.status === "Enabled";
+const ifEnabled = (status) => (status === "Enabled" ? status : "");
 const EVENTS = { "s3:ObjectCreated:*": "All object create events", "s3:ObjectRemoved:*": "All object removal events" };
 const OTHER_KEY = "(other)";
 
@@ -158,7 +159,7 @@ export const FORMS = {
       (rule.prefix || rule.suffix) && x("Filter", x("S3Key", ["prefix", "suffix"].map((each) => rule[each] && x("FilterRule", x("Name", each), x("Value", rule[each])))))))),
   },
   replication: {
-    title: "Replication rules", about: "Copy objects to a bucket at another S3 endpoint. Both buckets must have versioning enabled.",
+    title: "Replication rules", about: "Copy objects to a bucket at another S3 endpoint. Both buckets must have versioning enabled. The command holdfast replication add prepares them and adds the rule.",
     operation: "BucketReplication", what: "rule",
     fields: [
       { name: "target", label: "Remote target", required: true, hint: "A name from HOLDFAST_REPLICATION_TARGETS" },
@@ -166,6 +167,8 @@ export const FORMS = {
       { name: "role", label: "IAM role ARN", required: true, hint: "Only objects that this role can read are replicated" },
       { name: "prefix", label: "Prefix" },
       { name: "deletes", label: "Delete marker replication", options: RULE_STATUS },
+      { name: "existing", label: "Existing objects", options: STATUS },
+      { name: "kms", label: "Objects with SSE-KMS", options: STATUS },
       { name: "status", label: "Status", options: RULE_STATUS },
     ],
     read: (tree) => all(tree, "Rule").map((rule) => {
@@ -173,6 +176,7 @@ export const FORMS = {
       return {
         id: one(rule, "ID"), priority: one(rule, "Priority"), role: one(tree, "Role"), target, bucket, prefix: one(rule, "Filter", "Prefix") || one(rule, "Prefix"),
         deletes: one(rule, "DeleteMarkerReplication", "Status") || "Disabled", status: one(rule, "Status"),
+        existing: ifEnabled(one(rule, "ExistingObjectReplication", "Status")), kms: ifEnabled(one(rule, "SourceSelectionCriteria", "SseKmsEncryptedObjects", "Status")),
       };
     }),
     write: (rules) => {
@@ -180,6 +184,8 @@ export const FORMS = {
       let highest = Math.max(0, ...rules.map((rule) => Number(rule.priority ?? 0)));
       return x("ReplicationConfiguration", x("Role", rules[0]?.role), rules.map((rule) => x("Rule",
         some("ID", rule.id), x("Priority", rule.priority || ++highest), x("Filter", x("Prefix", rule.prefix)), x("Status", rule.status),
+        rule.kms && x("SourceSelectionCriteria", x("SseKmsEncryptedObjects", x("Status", rule.kms))),
+        rule.existing && x("ExistingObjectReplication", x("Status", rule.existing)),
         x("DeleteMarkerReplication", x("Status", rule.deletes)), x("Destination", x("Bucket", `arn:aws:s3:${rule.target}::${rule.bucket}`)))));
     },
   },
