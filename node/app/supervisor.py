@@ -304,8 +304,9 @@ class WorkerSupervisor:
         bindings = build_bindings(cluster, drives) if cluster.has_layout else ()
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive and not bindings)
         keks = self._node.require_engine().identity.keks
+        is_copy = self._node.formation.bootstrap.finder.copies.lineage.is_copy
         self._format = ipc.encode(
-            ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks, bindings)
+            ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks, bindings, is_copy)
         )
         for line in self._worker_channels():
             line.notify(MessageType.FORMAT, self._format)

@@ -81,6 +81,7 @@ class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
     left_out: tuple[int, ...]
     keks: tuple[bytes, ...]  # the identities' key encryption keys, which are slow to derive
     bindings: tuple[DriveBinding, ...] = ()  # under a stored layout, instead of `left_out`
+    is_copy: bool = False  # of another store, whose remote data it must not change
 
 
 class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
