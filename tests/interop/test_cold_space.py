@@ -98,13 +98,6 @@ def move(world, name, objects):
 def test_objects_of_any_size_arrive_and_their_deletion_frees_the_space(world):
     objects, there = {"small": SMALL, "large": LARGE}, world.minio.s3
     buckets = {name: move(world, name, objects) for name in CLASSES if name != "LOCKED"}
-    hidden = {"Bucket": "versioned", "Key": "holdfast/" + "0" * 32}  # as 0.3.0 deleted it
-    for _ in range(2):
-        there.put_object(**hidden, Body=SMALL[:9])
-    there.delete_object(**hidden)
-    until(
-        "the hidden data is gone", lambda: hidden["Key"] not in str(list_remote(world, "VERSIONED"))
-    )
     for name, bucket in buckets.items():
         until(f"the transitions to {name}", lambda b=bucket, n=name: classes(world, b) == {n})
         by_size = {each["Size"]: each for each in list_remote(world, name)}

@@ -141,7 +141,7 @@ class ColdStorageJob:
             job,
             min(COLD_INTERVAL_S, day_s / 50),
         )
-        self._deleter = ColdDeleter(self._transfer, links, cluster.clock, log, day_s)
+        self._deleter = ColdDeleter(self._transfer, links, log)
         self._large_restores: dict[str, asyncio.Future[None]] = {}  # by remote name
         self._restore_slots = asyncio.Semaphore(_LARGE_RESTORES)
         self._classes = classes
@@ -257,7 +257,7 @@ class ColdStorageJob:
         try:
             await self._sweep_unreferenced_objects(self._clock.monotonic() + COLD_RUN_S)
             if self.may_change_targets:
-                await self._continue_work_at_targets()
+                await self._upload_large_objects()
         except HoldfastError as error:
             problem = problem or str(error)
         # Objects stay at their target when its storage class is removed from the settings.
@@ -265,7 +265,7 @@ class ColdStorageJob:
         problem = problem or await self._probe_remote_targets(former)
         if problem:
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
-        problem = problem or self._uploads.problem or self._sweep_problem or self._deleter.problem
+        problem = problem or self._uploads.problem or self._sweep_problem
         if problem and problem != self.status.problem:
             self._log.warning("cold storage failing", reason=problem)
         self.status.problem = problem
@@ -274,13 +274,10 @@ class ColdStorageJob:
         elif not self._is_sweeping:
             self._job.untrack_all(keep=(UPLOADS_SUBJECT,))
 
-    async def _continue_work_at_targets(self) -> None:
-        targets = self._used_targets.union(self._classes.values())
-        until = self._clock.monotonic() + COLD_RUN_S
-        is_done = await self._deleter.delete_hidden_data(targets, self._unusable, until)
+    async def _upload_large_objects(self) -> None:
         # Each run ends by waiting for its last parts, so it is long unless the sweep is waiting.
         until = self._clock.monotonic() + (COLD_RUN_S if self._is_sweeping else COLD_INTERVAL_S)
-        if not (await self._uploads.run(self._unusable, until, self.request_recount) and is_done):
+        if not await self._uploads.run(self._unusable, until, self.request_recount):
             self._next_run_at = 0.0
 
     async def _probe_remote_targets(self, targets: set[str]) -> str:

@@ -28,10 +28,11 @@ DOCUMENT_WRITERS = {
     "job settings, which depend on the hardware": "jobs/controls jobs/repair_pause",
     "progress and queues of the lost cluster's jobs": """
         events/event_delivery events/event_outbox migration/job_store migration/job_store migration/job_store
-        object_jobs/cold_storage object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
+        object_jobs/cold_links object_jobs/cold_storage object_jobs/cold_uploads object_jobs/cold_uploads
+        object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
         rebalance/unreadable_moves
         objects/upload_cleanup replication/deletion_store replication/deletion_store replication/deletion_sweep
-        replication/resync_progress replication/resync_progress tombstones/passes
+        replication/reports replication/resync_progress replication/resync_progress tombstones/passes
     """,
 }
 _SETTING = re.compile(

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from node.runtime.network.http_client import HttpResponse
-from node.services.object_jobs import cold_deletion
 from node.services.object_jobs.cold_links import LINKS
 from tests.fakes.in_process_cluster import simulate_with
 from tests.unit.services.object_jobs.cold_cluster import (
@@ -97,6 +96,20 @@ def test_an_unversioned_target_needs_only_the_permission_to_delete() -> None:
     run(scenario)
 
 
+def test_data_that_the_key_may_not_read_is_reported_until_it_may() -> None:
+    async def scenario(world: ColdCluster) -> None:
+        await transition(world)
+        await world.delete("k")
+        world.fault = lambda method, url: DENIED if method == "HEAD" else None
+        await world.sweep()
+        assert "s3:GetObject" in world.get_problem()
+        world.fault = lambda method, url: None
+        await world.work(2)
+        assert await world.list_remote() == [] and not world.get_problem()
+
+    run(scenario)
+
+
 def test_a_version_of_another_writer_stays() -> None:
     async def scenario(world: ColdCluster) -> None:
         name = await transition(world)
@@ -110,9 +123,7 @@ def test_a_version_of_another_writer_stays() -> None:
     run(scenario)
 
 
-def test_what_earlier_releases_uploaded_or_only_hid_is_freed(monkeypatch) -> None:
-    monkeypatch.setattr(cold_deletion, "LISTED_VERSIONS", 4)
-
+def test_what_earlier_releases_uploaded_is_freed_and_unknown_data_stays() -> None:
     async def scenario(world: ColdCluster) -> None:
         async def write_remote(name: str, *contents: bytes | None) -> None:
             for data in contents:
@@ -126,9 +137,8 @@ def test_what_earlier_releases_uploaded_or_only_hid_is_freed(monkeypatch) -> Non
         await write_remote(make_name(1), b"twice", b"twice", None)
         await write_old_link(world, make_name(1), len(b"twice"))
         await write_old_link(world, make_name(2), 1)  # its upload never arrived
-        for number in (3, 4, 5):
-            await write_remote(make_name(number), b"hidden", b"hidden", None)
         kept = {
+            make_name(5): (b"its link was lost, and someone has hidden it", None),
             make_name(6): (b"its link was lost",),
             make_name(7): (b"ours", b"hers", None),
             "holdfast/notes": (b"hers", None),
