@@ -238,7 +238,7 @@ def test_copy_of_an_encrypted_object_is_encrypted_if_the_target_can(world, targe
         )
     shared, own = f"shared-{here.name}", f"own-{here.name}"
     for node, name in ((world.node, shared), (world.node, own), (world.second, shared)):
-        node.command("kms", "create", name)
+        node.command("encryption", "create", name)
     kms = {"ServerSideEncryption": "aws:kms"}
     originals = {
         "plain": {},
@@ -272,27 +272,21 @@ def test_copy_of_an_encrypted_object_is_encrypted_if_the_target_can(world, targe
 
 def test_stronger_lock_at_minio_blocks_no_newer_version(world):
     here, there = pair(world, "minio")
-    longer, governed, held = (here.write(key, b"1") for key in ("compliance", "governance", "hold"))
-    here.wait_until_sent(longer, governed, held)
+    retained, held = (here.write(key, b"1") for key in ("compliance", "hold"))
+    here.wait_until_sent(retained, held)
     copies = there.read_all()
+    copies[0].retention, copies[1].hold = ("COMPLIANCE", in_days(9)), True
 
     async def change():
-        for ours, theirs, mode in (
-            (longer, copies[0], "COMPLIANCE"),
-            (governed, copies[1], "GOVERNANCE"),
-        ):
-            theirs.retention = mode, in_days(9)
-            assert await there.retain(theirs, theirs.retention)
-            assert await here.retain(ours, (mode, in_days(2)))
-        copies[2].hold = True
-        await there.hold(copies[2], True)
+        assert await there.retain(copies[0], copies[0].retention)
+        assert await here.retain(retained, ("COMPLIANCE", in_days(2)))
+        await there.hold(copies[1], True)
         await here.delete([held])
 
     asyncio.run(change())
     newer = [here.write(one.key, b"2") for one in copies]
-    here.wait_until_sent(*newer)
-    assert there.read_all() == [one for both in zip(newer, copies, strict=True) for one in both]
-    assert [here.state(longer), here.state(governed)] == ["COMPLETED", "FAILED"]
+    here.wait_until_sent(retained, *newer)
+    assert there.read_all() == [newer[0], copies[0], newer[1], copies[1]]
 
 
 def test_delete_marker_that_minio_shares_stays_until_both_are_deleted(world):
@@ -317,7 +311,7 @@ def test_generated_histories_converge(world, target, seed):
 
     async def disturb(rng):
         if rng.random() < 0.06:  # requests meet both delivered and queued versions
-            time.sleep(1.2)
+            await asyncio.sleep(1.2)
         if seed and rng.random() < 0.02:
             stopped = rng.choice([world.node, server])
             stopped.stop()

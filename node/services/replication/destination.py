@@ -121,6 +121,7 @@ class Destination:
                 "does not keep versions, so replication would destroy copies: enable versioning on that bucket"
             )
         if found.excludes(event.key):
+            self._versioning.forget()
             raise _excluded_key_error()
         if is_upload:
             return

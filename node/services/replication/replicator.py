@@ -67,7 +67,6 @@ from node.services.replication.late_deliveries import LateDeliveryCheck
 from node.services.replication.queue import ReplicationQueue
 from node.services.replication.version_sender import VersionSender, event_version_id
 
-_DELETED_THERE = "it was deleted at the target"
 _OUT_OF_ORDER = "it would hide or change a newer version at the target"
 _CANNOT_BYPASS = (
     "the target's access key may not weaken its retention: allow s3:BypassGovernanceRetention"
@@ -157,6 +156,11 @@ class Replicator:
         except Undeliverable as error:
             await self._mark_failed(event, str(error))
             return str(error)
+        except CodedError as error:
+            if error.code != VERSION_DELETED:
+                raise
+            # The deletion is on its way here. If this cluster refuses it, the next scan counts the failure.
+            await self._mark_failed(event, "")
         except AmbiguousRemoteError as error:
             # If the target itself is usable, only this key has to wait.
             await destination.remote.check_connection()
@@ -169,7 +173,8 @@ class Replicator:
 
     async def _mark_failed(self, event: NotificationEvent, reason: str) -> None:
         failed = {event.target: ReplicationState.FAILED}
-        if await self._update_status(event, lambda now: with_destination_states(now, failed)):
+        exists = await self._update_status(event, lambda now: with_destination_states(now, failed))
+        if exists and reason:
             self._queue.note_failure(event.bucket, event.target, reason)
 
     async def _update_status(
@@ -259,12 +264,7 @@ class Replicator:
         headers |= describe_original_encryption(record.system)
         if METHOD in record.system and not await destination.is_holdfast():
             headers |= await destination.choose_encryption_headers(event.key)
-        try:
-            sent = await self._sender.send_version(event, destination.remote, record, headers)
-        except CodedError as error:
-            if error.code == VERSION_DELETED:
-                raise Undeliverable(_DELETED_THERE) from None
-            raise
+        sent = await self._sender.send_version(event, destination.remote, record, headers)
         if is_object:
             await destination.check_upload(event, sent.version_id)
         return sent.version_id
@@ -312,7 +312,7 @@ class Replicator:
             if error.code not in GONE | {"MethodNotAllowed"}:
                 raise
             if not is_returned:  # it must not block newer versions
-                raise Undeliverable(_DELETED_THERE) from None
+                raise Undeliverable("it was deleted at the target") from None
             await self._update_status(event, lambda now: forget_destination(now, event.target))
             return
         count = pending_changes(record).count

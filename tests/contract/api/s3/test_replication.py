@@ -11,6 +11,7 @@ import pytest
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import CodedError, TargetFailed
 from node.base.model.replication import REPLICA_HEADER
+from node.base.model.replication_conflicts import CHANGE_TIME_HEADER
 from node.runtime.network.http_client import HttpClient
 from node.runtime.system.system_resources import SystemClock
 from node.services.remote_s3.client import RemoteBucket
@@ -149,3 +150,36 @@ def test_a_version_arrives_over_real_connections(world: S3TestServer) -> None:
         asyncio.run(bring("copied", secret="wrong"))
     with pytest.raises(TargetFailed, match="answered 404 NoSuchBucket"):
         asyncio.run(bring("unknown"))
+
+
+def test_two_way_options_need_every_node_upgraded(world: S3TestServer, monkeypatch) -> None:
+    client = make_s3_client(world)
+    on = {"SourceSelectionCriteria": {"ReplicaModifications": {"Status": "Enabled"}}}
+    document = configure(world, rule(**on))
+    assert client.get_bucket_replication(**AT)["ReplicationConfiguration"] == document
+    cluster = world.store.cluster.node(1).engine.cluster
+    monkeypatch.setattr(cluster, "supports_feature_level", lambda level: level <= 7)
+    for status in ("Enabled", "Disabled"):  # release 0.3.0 also parses disabled rules
+        assert error_of(configure, world, rule(**on, Status=status)) == ("InvalidRequest", 400)
+    configure(world, rule(SourceSelectionCriteria={"ReplicaModifications": {"Status": "Disabled"}}))
+
+
+def test_only_a_replicating_key_may_give_a_change_its_time(world: S3TestServer) -> None:
+    root, at = make_s3_client(world), {**AT, "Key": "timed"}
+    root.put_object(**at, Body=b"")
+
+    def tag(time: str) -> None:
+        client = make_s3_client(world, *world.guest_key)
+        client.meta.events.register(
+            "before-sign.s3",
+            lambda request, **_: request.headers.add_header(CHANGE_TIME_HEADER, time),
+        )
+        client.put_object_tagging(**at, Tagging={"TagSet": [{"Key": "time", "Value": time}]})
+
+    with world.guest_allowed("s3:PutObjectTagging"):
+        assert error_of(tag, "5") == ("AccessDenied", 403)
+    with world.guest_allowed("s3:PutObjectTagging", "s3:ReplicateObject"):
+        tag("5")
+        for wrong in ("-1", "soon", "9" * 19):
+            assert error_of(tag, wrong) == ("InvalidArgument", 400)
+    assert root.get_object_tagging(**at)["TagSet"] == [{"Key": "time", "Value": "5"}]

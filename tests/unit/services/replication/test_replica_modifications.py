@@ -125,6 +125,31 @@ def test_longer_compliance_retention_at_the_target_blocks_nothing(there_options:
     run(scenario)
 
 
+def test_retention_that_the_key_may_not_weaken_fails_and_blocks_nothing() -> None:
+    async def scenario(world: ReplicatingCluster) -> None:
+        here, there, version = await two_way(world, "", "")
+        kept = "GOVERNANCE", in_days(world, 9)
+        await there.retain(version, kept)
+        denied = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
+        # The second request has the header for the bypass.
+        world.fault = lambda method, url: (
+            denied
+            if "retention" in url and changes_sent(world).count("/there/k?retention") == 2
+            else None
+        )
+        await here.retain(version, ("GOVERNANCE", in_days(world, 2)))
+        await here.write(body=b"2")
+        await world.run_delivery(4)
+        assert [one.retention for one in await there.list_versions()] == [None, kept]
+        assert replication_status(await here.find(version)) == "FAILED"
+
+        await here.hold(version, True)  # a later change tries all of them again
+        await settle(world)
+        assert await there.list_versions() == await here.list_versions()
+
+    run(scenario)
+
+
 def test_change_wins_over_the_one_it_replaces_although_that_clock_is_ahead() -> None:
     async def scenario(world: ReplicatingCluster) -> None:
         here, there, version = await two_way(world)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
 from node.base.config.feature_levels import IDENTITIES
 from node.base.errors import CodedError
@@ -34,7 +35,7 @@ async def authorize_replica(request: Request, action: str) -> dict[str, str]:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:
         raise CodedError("InvalidRequest", "Destination bucket must have versioning enabled.")
-    if "versionId" not in request.query and list_deleting_destinations(info.settings):
+    if "versionId" not in request.query:
         await _reject_if_deleted(request, replica.version_id)
     system = replica_origin_to_metadata(replica)
     if original := request.headers.get(ORIGINAL_ENCRYPTION):
@@ -45,7 +46,9 @@ async def authorize_replica(request: Request, action: str) -> dict[str, str]:
 
 
 async def _reject_if_deleted(request: Request, version_id: str) -> None:
-    """The other cluster resends a version that is missing here, until it learns that a client has deleted it."""
+    """The other cluster may send a version or its changes, until it learns that a client has deleted it."""
+    if not list_deleting_destinations((await request.load_bucket_info()).settings):
+        return
     bucket, key = request.bucket, request.key
     if await request.store.was_deleted_by_client(
         bucket, key, version_id, deadline=request.deadline
@@ -75,4 +78,5 @@ async def authorize_incoming_change(request: Request) -> IncomingChange | None:
     incoming = parse_change_headers(request.headers, request.services.clock.now())
     if incoming is not None:
         await request.authorize("s3:ReplicateObject", request.bucket, request.key)
+        await _reject_if_deleted(request, parse_version_id(request.query.get("versionId")))
     return incoming
