@@ -127,16 +127,16 @@ class ClusterSender:
 
         first, me = choose(self._list_nodes(target)), self._cluster.me
         failure = await self._deliver_from(first, event)
-        if failure is not None and failure.affects_target:
-            # The leader is one of the two, because a firewall may admit only the node that sent in earlier releases.
-            others = [me] if first != me else [n for n in self._list_nodes(target) if n != me]
-            if others:
-                text, failure = failure.text, await self._deliver_from(choose(others), event)
-                if failure is None or not text:
-                    self._failures[first, target] = self._clock.monotonic(), text
-                if failure is not None and not failure.text:
-                    failure = DeliveryFailure(text, affects_target=True)
-        return failure
+        if failure is None or failure.is_final:
+            return failure
+        # The leader is one of the two, because a firewall may admit only the node that sent in earlier releases.
+        others = [me] if first != me else [n for n in self._list_nodes(target) if n != me]
+        if not others or (first == me and not failure.affects_target):
+            return failure
+        second = await self._deliver_from(choose(others), event)
+        if second is None or not failure.text:
+            self._failures[first, target] = self._clock.monotonic(), failure.text
+        return failure if second is not None and not second.text else second
 
     async def _deliver_from(self, node: str, event: NotificationEvent) -> DeliveryFailure | None:
         """A failure has no text if the node itself does not respond, which the status shows anyway."""

@@ -182,11 +182,14 @@ def test_an_old_node_and_one_with_another_address_send_nothing():
     run(scenario)
 
 
-@pytest.mark.parametrize("cut_off", [{1}, {3}, {2, 3, 4}])
-def test_others_send_for_a_node_without_a_route_and_the_status_names_it(cut_off):
+@pytest.mark.parametrize(
+    ("cut_off", "has_route"), [({1}, False), ({3}, False), ({2, 3, 4}, False), ({3}, True)]
+)
+def test_others_send_for_a_failing_node_and_the_status_names_it(cut_off, has_route):
     def refuse(node, _key, _headers):
-        if node in cut_off:
+        if node in cut_off and not has_route:
             raise Unavailable("cannot be reached (TimeoutError)")
+        return node in cut_off and error(400, "BadDigest", "cannot be reached intact")
 
     async def scenario(world):
         world.refuse = refuse
@@ -206,12 +209,14 @@ def test_others_send_for_a_node_without_a_route_and_the_status_names_it(cut_off)
     run(scenario)
 
 
-def test_a_key_that_the_target_refuses_on_another_node_reaches_the_status():
+def test_a_refused_key_reaches_the_status_and_delays_no_other():
     async def scenario(world):
-        world.refuse = lambda node, _key, _headers: node == 3 and error(400, "KeyTooLongError")
+        world.refuse = lambda _node, key, _headers: key == "k2" and error(400, "KeyTooLongError")
         await world.put_many(4)
         async with world.delivering():
-            await world.wait_for(lambda: "KeyTooLongError" in world.status().problem)
+            await world.wait_for(lambda: len(world.stored) == 3 and world.status().problem)
+            assert world.status().problem.startswith("here/k2 ")
+            world.refuse = lambda *_: None
             await world.wait_for(lambda: len(world.stored) == 4 and not world.status().problem)
 
     run(scenario)
