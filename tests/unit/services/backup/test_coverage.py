@@ -30,7 +30,7 @@ DOCUMENT_WRITERS = {
         events/event_delivery events/event_outbox migration/job_store migration/job_store migration/job_store
         object_jobs/cold_links object_jobs/cold_storage object_jobs/cold_uploads object_jobs/cold_uploads
         object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
-        rebalance/unreadable_moves
+        rebalance/unreadable_moves replication/queue
         objects/upload_cleanup replication/deletion_store replication/deletion_store replication/deletion_sweep
         replication/reports replication/resync_progress replication/resync_progress tombstones/passes
     """,
