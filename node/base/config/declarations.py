@@ -343,7 +343,8 @@ class DeclaredSettings:
         secret=True,
         empty={},
         help="remote S3 targets for replication, cold storage and migration, such as "
-        "backup=https://ACCESSKEY:SECRET@host:port",
+        "backup=https://ACCESSKEY:SECRET@host:port; append ?bandwidth=10MiB&concurrency=64 to limit the "
+        "cluster's replication to that many bytes per second and versions in flight",
     )
     remote_bucket_owners: Mapping[str, tuple[str, ...]] = setting(
         parsers.parse_remote_bucket_owners,
