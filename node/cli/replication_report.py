@@ -94,7 +94,8 @@ def _describe_comparison(row: responses.DestinationBacklog, now_s: float) -> Ite
 
 def _list_remedies(bucket: str, row: responses.DestinationBacklog) -> Iterator[str]:
     if row.is_bucket_absent:
-        yield f"To create the bucket there and fill it, run `holdfast replication add {bucket} --to {row.name}`."
+        yield f"To copy the whole bucket again, run `holdfast replication add {bucket} --to {row.name}`."
+        yield "To keep a rule's filter, create a versioned bucket there yourself, and run a resync."
     elif row.different:
         yield f"To send what is missing or different, run `holdfast replication resync {bucket} --content`."
     elif _count_differences(row):

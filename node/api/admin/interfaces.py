@@ -137,7 +137,6 @@ class BucketAdmin(Protocol):
         *,
         deadline: float,
     ) -> None: ...
-    async def start_replication_resync(self, bucket: str, *, deadline: float) -> object: ...
 
 
 # ---- the cluster ------------------------------------------------------------------------------------

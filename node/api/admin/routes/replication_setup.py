@@ -184,12 +184,13 @@ async def _start_replication(source: _CallersBucket, destination: str) -> list[s
     if info.settings.get(VERSIONING) != ENABLED:
         await source.run("PutBucketVersioning", _VERSIONING_ENABLED)
         changes.append(f"enabled versioning on {info.name}")
-    if _has_whole_rule(info, destination):
-        await source.services.store.start_replication_resync(info.name, deadline=source.deadline)
-    else:  # the rule's ExistingObjectReplication starts the resync
+    if not _has_whole_rule(info, destination):
         document = replication_rules.with_rule_for(info.settings, destination)
         await source.run("PutBucketReplication", document)
         changes.append("added the rule")
+    await source.services.admin.replication.start_comparison(
+        info.name, send=True, content=False, deadline=source.deadline
+    )
     return [*changes, "started sending the existing versions"]
 
 

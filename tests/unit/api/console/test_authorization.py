@@ -123,9 +123,7 @@ async def test_user_without_permissions_is_denied_on_every_route(console: Consol
     assert console.identities.identity().replica.snapshot == before and not console.view.asked
     store = console.store
     assert await store.list_bucket_names(deadline=1e9) == ["photos"]
-    assert (await store.head("photos", "a", deadline=1e9)).size == 1 and not store.calls[
-        "start_replication_resync"
-    ]
+    assert (await store.head("photos", "a", deadline=1e9)).size == 1
     for path in ("/buckets", "/api/buckets"):
         answer = await guest.get(path)
         assert answer.status_code == 200 and "photos" not in answer.text
@@ -146,7 +144,6 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "configure_bucket",
                 "restore_bucket",
                 "remote_owners",
-                "start_replication_resync",
             },
         ),
         (interfaces.AccountsAndMasterKeys, {"account_records", "master_keys"}),
