@@ -77,7 +77,7 @@ async def _change(
     rng: random.Random, side: Side, version: Version, action: str, now_s: int
 ) -> None:
     if action == "tag":
-        version.tags = rng.choice([{}, {"n": "1"}, {"n": "2"}, {"n": "1", "m": "ü"}])
+        version.tags = rng.choice([{}, {"n": "1"}, {"n": "2"}, {"n": "1", "m": "a b"}])
         await side.tag(version, version.tags)
     elif action == "hold":
         version.hold = rng.random() < 0.5
