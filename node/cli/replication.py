@@ -15,7 +15,8 @@ from node.cli.replication_report import describe_status, is_copy_complete
 from node.cli.terminal_output import make_plain_console, make_text, print_line
 
 RESYNC_POLL_S = 1.0
-RESYNC_STALL_TIMEOUT_S = 60.0  # a command stops following a scan that is blocked for this long
+# A command stops waiting after this long without progress, or while deliveries fail too.
+RESYNC_STALL_TIMEOUT_S, RESYNC_ERROR_TIMEOUT_S = 60.0, 10.0
 Bucket = Annotated[str, typer.Argument(help="Source bucket.")]
 Content = Annotated[
     bool,
@@ -86,11 +87,10 @@ def _follow_scan(api: AdminApi, response: object) -> tuple[object, bool]:
                 scanning_at = now
             elif all((row.oldest_s or 0.0) <= now - scanning_at for row in status.destinations):
                 return response, True
-            elif status.problem:
-                break
+            timeout_s = RESYNC_ERROR_TIMEOUT_S if status.problem else RESYNC_STALL_TIMEOUT_S
             if pending < fewest or not (status.resync.finished_s or status.resync.blocked):
                 fewest, progressed_at = pending, now
-            elif now - progressed_at > RESYNC_STALL_TIMEOUT_S:
+            elif now - progressed_at > timeout_s:
                 break
             line.update(make_text(_format_progress(status)))
             time.sleep(RESYNC_POLL_S)
