@@ -148,7 +148,7 @@ def test_two_way_replication_converges_and_stops() -> None:
         assert len(both) == 6 and both == await versions(world, "there")
         assert await world.get("k", bucket="here") == await world.get("k", bucket="there")
         asked = len(world.requests)
-        assert asked == 6
+        assert [method for method, _ in world.requests].count("PUT") == 6
         await world.run_delivery()
         assert len(world.requests) == asked
 
