@@ -175,10 +175,12 @@ def compare_key(
             result.send(one, destination)
     # Other servers skip or remove a delete marker that hides nothing.
     shows_data = bool(remote) and not remote[0].is_marker
-    has_gaps = bool(result.repairs)
+    has_lost_data, has_gaps = result.findings.missing > 0, bool(result.repairs)
     for one in absent_markers:
-        if has_gaps or (one is result.newest and shows_data):
+        is_needed = has_lost_data or (one is result.newest and shows_data)
+        if is_needed:
             result.note("missing", one)
+        if is_needed or has_gaps:
             result.send(one, destination)
     if result.newest is not None and result.newest.version_id in result.matches:
         _check_current_version(result, versions, remote[0], destination, rules, now_ns)
