@@ -61,7 +61,9 @@ def add_replication(
         )
     for plan in plans:
         _print_setup(plan, plan.changes)
-    print_line("Not copied: objects with SSE-C, deletions by version id, and lifecycle deletions.")
+    print_line(
+        "Not copied: objects with SSE-C, lifecycle deletions, and by default deletions by version id."
+    )
     if not yes:
         _require_confirmation()
     results = []

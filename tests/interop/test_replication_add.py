@@ -302,6 +302,7 @@ def test_other_rules_and_their_role_survive_add_and_remove(world):
     for target in TARGETS:
         world.wait_for_objects(target, bucket, "k")
     found = world.rules(bucket)
+    rule["SourceSelectionCriteria"] = {"SseKmsEncryptedObjects": {"Status": "Enabled"}}
     assert found["Role"] == role and found["Rules"][0] == rule
     markers = [each["DeleteMarkerReplication"]["Status"] for each in found["Rules"]]
     assert markers == ["Disabled", "Disabled", "Enabled"]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from itertools import count
-from xml.etree.ElementTree import Element
+from xml.etree.ElementTree import Element, SubElement
 
 from defusedxml.ElementTree import fromstring
 
 from node.api.s3.messages.xml_schema import first_child_text, serialize_document
-from node.base.model.copy_coverage import get_enabled_rules
+from node.base.model.copy_coverage import covers_bucket, get_enabled_rules
 from node.base.model.replication import REPLICATION, parse_stored_destinations
 from node.base.xml_writer import EMPTY, element, elements
 
@@ -27,18 +27,29 @@ def sends_delete_markers(settings: Mapping[str, str], destination: str) -> bool:
 
 
 def with_rule_for(settings: Mapping[str, str], destination: str) -> bytes:
-    """Returns the configuration with a rule for the whole bucket, which takes precedence over the others."""
+    """Returns a configuration that sends every object to the destination.
+
+    Its existing rules keep deciding about their keys, with their options, but now include SSE-KMS objects.
+    """
     document = _parse(settings)
     rules = document.findall("{*}Rule")
+    for each in rules:
+        if _find_destination(each) == destination:
+            _include_kms_objects(each)
+    if covers_bucket(get_enabled_rules(settings), destination, with_kms=False):
+        return serialize_document(document).encode()
+    lowest = min((int(first_child_text(r, "Priority").strip() or 0) for r in rules), default=2)
+    if lowest == 0:  # make room below them
+        for priority in document.findall("{*}Rule/{*}Priority"):
+            priority.text = str(int((priority.text or "").strip() or 0) + 1)
     ids = {first_child_text(rule, "ID") for rule in rules}
     names = (f"{destination} {number}" if number > 1 else destination for number in count(1))
-    highest = max((int(first_child_text(r, "Priority").strip() or 0) for r in rules), default=0)
     target, _, bucket = destination.partition("/")
     enabled = elements(Status="Enabled")
     markers = "Enabled" if sends_delete_markers(settings, destination) else "Disabled"
     rule = elements(
         ID=next(name for name in names if name not in ids),
-        Priority=highest + 1,
+        Priority=max(lowest - 1, 0),
         Filter=EMPTY,
         Status="Enabled",
         SourceSelectionCriteria=elements(SseKmsEncryptedObjects=enabled),
@@ -54,11 +65,23 @@ def without_rules_for(settings: Mapping[str, str], is_removed: Callable[[str], b
     """Returns the configuration without the rules of some destinations."""
     document = _parse(settings)
     for rule in document.findall("{*}Rule"):
-        alone = Element("ReplicationConfiguration")
-        alone.append(rule)
-        if is_removed(*parse_stored_destinations(serialize_document(alone))):
+        if is_removed(_find_destination(rule)):
             document.remove(rule)
     return serialize_document(document).encode()
+
+
+def _find_destination(rule: Element) -> str:
+    alone = Element("ReplicationConfiguration")
+    alone.append(rule)
+    return parse_stored_destinations(serialize_document(alone))[0]
+
+
+def _include_kms_objects(rule: Element) -> None:
+    parent = rule
+    for name in ("SourceSelectionCriteria", "SseKmsEncryptedObjects", "Status"):
+        child = parent.find(f"{{*}}{name}")
+        parent = SubElement(parent, name) if child is None else child
+    parent.text = "Enabled"
 
 
 def _parse(settings: Mapping[str, str]) -> Element:

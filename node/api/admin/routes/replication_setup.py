@@ -155,7 +155,7 @@ def _describe_local_changes(info: BucketInfo, destination: str) -> list[str]:
         )
     if not _has_whole_rule(info, destination):
         kept = "; the existing rules and their role stay" * (REPLICATION in info.settings)
-        changes.append(f"add a rule for all objects, including those with SSE-KMS{kept}")
+        changes.append(f"replicate all objects, including those with SSE-KMS{kept}")
     return [*changes, f"send the existing versions that {destination} lacks"]
 
 
@@ -187,7 +187,7 @@ async def _start_replication(source: _CallersBucket, destination: str) -> list[s
     if not _has_whole_rule(info, destination):
         document = replication_rules.with_rule_for(info.settings, destination)
         await source.run("PutBucketReplication", document)
-        changes.append("added the rule")
+        changes.append("stored the rules")
     await source.services.admin.replication.start_comparison(
         info.name, send=True, content=False, deadline=source.deadline
     )
