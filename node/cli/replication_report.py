@@ -39,6 +39,8 @@ def describe_status(status: responses.ReplicationStatus, now_s: float) -> Iterat
     if scan.everything:
         state = "in progress" if is_running else "finished"
         state += " (sending, then comparing again)" if scan.checking else ""
+        if not is_running and any(row.problem for row in status.destinations):
+            state += " without a comparison"
         yield f"resync {state}: {scan.seen:,} versions scanned, {scan.lined_up:,} queued"
     elif is_running:
         yield f"comparison in progress: {scan.seen:,} versions scanned"
@@ -96,11 +98,16 @@ def _list_remedies(bucket: str, row: responses.DestinationBacklog) -> Iterator[s
     if row.is_bucket_absent:
         yield f"To copy the whole bucket again, run `holdfast replication add {bucket} --to {row.name}`."
         yield "To keep a rule's filter, create a versioned bucket there yourself, and run a resync."
+    elif row.superseded:
+        yield (
+            "The target may have newer data than this store. Before a resync, find out which side is right: "
+            "docs/ALERTS.md#replicationincomplete"
+        )
     elif row.different:
         yield f"To send what is missing or different, run `holdfast replication resync {bucket} --content`."
     elif _count_differences(row):
         yield f"To send what is missing, run `holdfast replication resync {bucket}`."
     elif row.problem or not row.verified_s:
         yield f"To compare now, run `holdfast replication verify {bucket}`."
-    if row.different or row.superseded:
-        yield "A Holdfast target keeps the versions that it has; see docs/ALERTS.md#replicationincomplete."
+    if any(one.detail for one in row.examples) and not row.superseded:
+        yield "If a difference stays, see docs/ALERTS.md#replicationincomplete."

@@ -285,4 +285,44 @@ def test_a_key_that_minio_hides_from_listings_is_reported_and_not_sent_again(sit
     found = sites.verify(bucket, code=0 if is_listed else 1)
     assert [one["key"] for one in found["examples"] if one["detail"]] == ["a/b"] * (not is_listed)
     assert sites.there.head_object(Bucket=bucket, Key="a/b")["VersionId"] == sent
+    for s3 in (sites.here, sites.there):
+        for one in list_key(s3, bucket, "a")[0]:
+            s3.delete_object(Bucket=bucket, Key="a", VersionId=one["VersionId"])
+    sites.verify(bucket, code=0)
     sites.here.delete_bucket_replication(Bucket=bucket)
+
+
+@pytest.mark.full
+def test_folders_that_were_created_twice_or_deleted_are_no_difference(sites):
+    here, bucket = sites.here, "folders"
+    sites.create(bucket)
+    for key in ("twice/", "twice/", "deleted/", "again/"):
+        here.put_object(Bucket=bucket, Key=key, Body=b"")
+    for key in ("deleted/", "again/"):
+        here.delete_object(Bucket=bucket, Key=key)
+    here.put_object(Bucket=bucket, Key="again/", Body=b"")
+    sites.wait(bucket)
+    sites.verify(bucket, "--content", code=0)
+    for one in list_key(sites.there, bucket, "twice/")[0]:
+        sites.there.delete_object(Bucket=bucket, Key="twice/", VersionId=one["VersionId"])
+    sites.verify(bucket, code=1)
+    sites.resync(bucket)
+    assert list_key(sites.there, bucket, "twice/")[1] and not sites.problems()
+
+
+@pytest.mark.ci_cases("minio")
+def test_changes_made_without_a_rule_are_found_and_sent(sites):
+    here, there, bucket = sites.here, sites.there, "rule-off"
+    sites.create(bucket)
+    for key in KEYS[:2]:
+        here.put_object(Bucket=bucket, Key=key, Body=key.encode())
+    sites.wait(bucket)
+    here.delete_bucket_replication(Bucket=bucket)
+    here.put_object_legal_hold(Bucket=bucket, Key=KEYS[0], LegalHold={"Status": "ON"})
+    tags = {"TagSet": [{"Key": "a", "Value": "1"}]}
+    here.put_object_tagging(Bucket=bucket, Key=KEYS[1], Tagging=tags)
+    sites.replicate(bucket)
+    assert sites.verify(bucket, code=1)["missing"] == 2
+    sites.resync(bucket)
+    assert read_state(there, bucket) == read_state(here, bucket) and not sites.problems()
+    assert len(there.list_object_versions(Bucket=bucket)["Versions"]) == 2

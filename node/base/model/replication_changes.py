@@ -79,17 +79,20 @@ def mark_subresources_changed(
 ) -> Record:
     """Returns the record to commit for a change: pending at each of the destinations that has the version.
 
-    A replica has no state for the destination that it came from, so it counts as present wherever it has none.
+    A replica has no state for the destination that it came from, so it counts as present wherever it has none. A
+    destination whose rule is disabled or removed falls behind without becoming pending, for a resync to find.
     """
     there, known = destination_states(record), pending_changes(record)
     behind = {name for name in destinations if name not in there or has_arrived_at(record, name)}
     waits = ReplicationState.PENDING in there.values()
-    if not subresources or not (behind or waits):
+    idle = {name for name, state in there.items() if state is ReplicationState.COMPLETED}
+    idle = set() if is_replica(record) else idle
+    if not subresources or not (behind or waits or idle):
         return record
     now = PendingChanges(
         known.count + 1,
         frozenset(subresources) | (known.subresources if waits or known.behind else frozenset()),
-        known.behind | behind,
+        known.behind | behind | idle,
     )
     return with_destination_states(
         _with_pending_changes(record, now), dict.fromkeys(behind, ReplicationState.PENDING)
@@ -106,7 +109,7 @@ def mark_record_changed(
     sets_tags: bool,
 ) -> Record:
     """Returns the record to commit for a client's change of tags or ACL. A replica's ACL is never sent back."""
-    if REPLICATION not in settings:
+    if REPLICATION not in settings and not destination_states(before):
         return after
     changed = {Subresource.TAGS} if before.tags != after.tags else set()
     if changed or sets_tags:
@@ -190,6 +193,12 @@ def has_arrived_at(record: Record, destination: str) -> bool:
     """Returns whether the destination has the version's data."""
     is_complete = destination_states(record).get(destination) is ReplicationState.COMPLETED
     return is_complete or destination in pending_changes(record).behind
+
+
+def has_missed_changes(record: Record, destination: str) -> bool:
+    """Returns whether the version was changed while the destination had no enabled rule."""
+    is_complete = destination_states(record).get(destination) is ReplicationState.COMPLETED
+    return is_complete and destination in pending_changes(record).behind
 
 
 def mark_for_resending(

@@ -63,13 +63,14 @@ CODES = {
         "give the rule another destination or delete it; or list each account that may write there in "
         "HOLDFAST_REMOTE_BUCKET_OWNERS, as TARGET/BUCKET=ACCOUNT, and restart the nodes",
     ),
-    "ReplicationIncomplete": Definition("warning", "remove the cause, and run `holdfast replication resync BUCKET`"),
+    "ReplicationIncomplete": Definition("warning", "see `holdfast replication status BUCKET`"),
     "ReplicationUnverified": Definition("warning", "remove that cause, and run `holdfast replication verify BUCKET`"),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"
     ),
     "JobPaused": Definition("info", "run `holdfast jobs resume NAME`"),
+    "ReplicationPartial": Definition("info", "run `holdfast replication resync BUCKET`", needs_action=False),
     "JobWaiting": Definition("info", "finish the migration that it waits for", needs_action=False),
     "TakeoverUnfinished": Definition(
         "info", "see `holdfast migrate status`, and run `holdfast migrate finish --all` once all buckets are verified"

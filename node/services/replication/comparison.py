@@ -26,7 +26,7 @@ from node.base.model.replication import (
     is_replica,
     version_ids_by_destination,
 )
-from node.base.model.replication_changes import has_arrived_at
+from node.base.model.replication_changes import has_arrived_at, has_missed_changes, pending_changes
 from node.base.model.replication_findings import Difference, Findings
 from node.base.model.versions import AT_SOURCE, NULL, client_visible_id, sort_key_of
 
@@ -127,6 +127,9 @@ def check_key_without_listing(
             result.note("failed", one)
         if state is ReplicationState.FAILED or (state is None and not is_replica(one.record)):
             result.repairs[one.version_id] = Repair(destination, Action.RETRY)
+        elif has_missed_changes(one.record, destination):
+            changed = tuple(sorted(pending_changes(one.record).subresources))
+            result.repairs[one.version_id] = Repair(destination, Action.UPDATE, "", changed)
     return result
 
 
@@ -141,6 +144,13 @@ def compare_key(
     name, result = destination.name, KeyComparison()
     wanted = {one.version_id: one for one in versions if _belongs_at(one, name, settings)}
     result.newest = next(iter(wanted.values()), None)
+    is_unversioned_folder = (
+        not destination.is_holdfast
+        and all(one.key.endswith("/") and not one.size for one in versions)
+        and all(one.version in ("", NULL) for one in remote)
+    )
+    if is_unversioned_folder:  # MinIO keeps no history of an empty folder object
+        versions = [one for one in versions if one is result.newest]
     matches = _match_versions(versions, remote, destination)
     rules = lifecycle_rules.parse_stored_rules(destination.lifecycle or "<None/>")
     absent_markers = []
@@ -155,8 +165,11 @@ def compare_key(
             else:
                 result.matches[one.version_id] = match
         elif match is not None:
-            result.findings.present += 1
             result.matches[one.version_id] = match
+            if has_missed_changes(one.record, name):
+                result.note("missing", one, "only a change that was made while its rule was off")
+            else:
+                result.findings.present += 1
         elif AT_SOURCE in one.record.system:  # a migration has yet to copy its data here
             result.note("unsent", one)
         elif state is ReplicationState.PENDING and not has_arrived_at(one.record, name):

@@ -23,6 +23,7 @@ from node.base.model.object_lock_rules import ObjectLockState, RetentionMode
 from node.base.model.objects import ByteRange, Subresource
 from node.runtime.network.http_client import HttpResponse
 from node.services.jobs.job import JobHandle
+from node.services.object_jobs.cold_transfer import ColdObjectMissing
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import MAX_RESPONSE_BYTES, RemoteBucket, error_from_response
 from node.services.remote_s3.object_metadata import without_expired_retention
@@ -72,7 +73,7 @@ class VersionPair:
                 try:
                     if await self._read_local(ByteRange(first=start, last=last)) != response.body:
                         return False
-                except (DataCorrupt, QuorumLost) as error:
+                except (DataCorrupt, QuorumLost, ColdObjectMissing) as error:
                     raise Unreadable(f"it cannot be read here: {error}") from None
                 except (NoSuchKey, NoSuchVersion):
                     return True  # it was deleted here meanwhile

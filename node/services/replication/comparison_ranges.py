@@ -19,7 +19,7 @@ from node.base.model.replication import (
     is_replica,
     parse_stored_rules,
 )
-from node.base.model.replication_changes import pending_changes
+from node.base.model.replication_changes import has_missed_changes, pending_changes
 from node.base.model.replication_findings import Findings
 from node.base.model.versions import AT_SOURCE
 from node.services.jobs.job import JobHandle
@@ -267,13 +267,16 @@ async def _compare_pair(
             stale = await pair.find_stale_subresources(assume_stale_if_denied=not content)
     except Unreadable as error:
         problem = str(error)
-    has_failed = destination_states(version.record).get(destination.name) is ReplicationState.FAILED
-    if content and not has_failed and (problem or stale):
+    state = destination_states(version.record).get(destination.name)
+    is_behind = state is ReplicationState.FAILED or has_missed_changes(
+        version.record, destination.name
+    )
+    if content and not is_behind and (problem or stale):
         result.note_different(version, problem or f"it differs in {', '.join(sorted(stale))}")
     if problem:
         result.send(version, destination)
-    elif stale or _is_unrecorded(version, destination):
-        stale |= pending_changes(version.record).subresources if has_failed else set()
+    elif stale or is_behind or _is_unrecorded(version, destination):
+        stale |= pending_changes(version.record).subresources if is_behind else set()
         update = Repair(destination.name, Action.UPDATE, pair.remote_id, tuple(sorted(stale)))
         result.repairs.setdefault(version.version_id, update)
 

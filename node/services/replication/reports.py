@@ -134,7 +134,10 @@ class ReportMonitor:
             return {}
         reports = await self._store.read(info, deadline=self._new_deadline())
         self._troubled.pop(bucket, None)
-        if any(one.error or one.describe_differences() for one in reports.values()):
+        if any(
+            one.error or one.findings.unsent or one.describe_differences()
+            for one in reports.values()
+        ):
             self._troubled[bucket] = reports
         return reports
 
@@ -148,10 +151,13 @@ class ReportMonitor:
             if differences := report.describe_differences():
                 summary = f"the copy of {bucket} at {name} is incomplete (versions: {differences})"
                 remedy = (
-                    f"see `holdfast replication status {bucket}` for the cause, and then run "
-                    f"`holdfast replication resync {bucket}`"
+                    f"see `holdfast replication status {bucket}`, which names them and what to do"
                 )
                 yield make_problem("ReplicationIncomplete", target_of(name), summary, remedy)
+            if count := report.findings.unsent:
+                summary = f"the copy of {bucket} at {name} lacks what is older than the rules (versions: {count:,})"
+                remedy = f"to send them, run `holdfast replication resync {bucket}`"
+                yield make_problem("ReplicationPartial", target_of(name), summary, remedy)
             is_lasting = self._clock.now() - report.error_since_s >= UNVERIFIED_AFTER_S
             if report.error and (report.is_permanent or is_lasting):
                 summary = f"{bucket} cannot be compared with its copy at {name}: {report.error}"

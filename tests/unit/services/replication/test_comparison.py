@@ -323,6 +323,18 @@ def test_a_resync_sends_tags_that_the_target_has_lost_without_the_data():
     run(scenario)
 
 
+def test_versions_older_than_the_rules_are_a_notice_until_a_resync():
+    async def scenario(world):
+        await bucket(world, "there")
+        await bucket(world, "here")
+        await put(world, "k")
+        await rules(world, "there")
+        assert ((await scan(world)).unsent, problems(world)) == (1, ["ReplicationPartial"])
+        assert ((await scan(world, send=True)).unsent, problems(world)) == (0, [])
+
+    run(scenario)
+
+
 def test_versions_that_were_restored_from_the_target_are_not_sent_again():
     async def scenario(world):
         await bucket(world, "there")
