@@ -136,7 +136,7 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
     for key in ("flipped", "short"):
         with pytest.raises(ClientError, match="DataCorrupt"):
             read(world, bucket, key)
-    assert "object data corrupt" in world.node.log()
+    until("the log", lambda: "object data corrupt" in world.node.log())
     restore("flipped", 1000)
     until(
         "the failed restore",

@@ -46,9 +46,9 @@ SDK_DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
             "error InvalidRequest",
         ),
     },
-    "replication rules with MinIO's target ARNs or `DeleteReplication`": {
+    "replication rules with MinIO's target ARNs": {
         "py: refuse an unknown target": (_TARGET, "error InvalidRequest"),
-        "js: refuse an unknown target": (_TARGET, "error MalformedXML"),
+        "js: refuse an unknown target": (_TARGET, "error InvalidRequest"),
         "java: refuse an unknown target": (_TARGET, "error InvalidRequest"),
     },
     "deleting missing replication rules": {
