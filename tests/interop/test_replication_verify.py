@@ -220,7 +220,7 @@ def test_mistakes_at_the_target_are_found_and_the_remedies_work(sites):
 
 @pytest.mark.full
 def test_content_comparison_finds_an_object_that_the_target_lists_but_cannot_read(sites):
-    here, there, bucket = sites.here, sites.there, "rotten"
+    here, there, bucket = sites.here, sites.there, "corrupt"
     data = random.Random(1).randbytes(9 << 20)
     sites.create(bucket)
     here.put_object(Bucket=bucket, Key="large", Body=data)

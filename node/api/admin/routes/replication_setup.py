@@ -68,7 +68,7 @@ class _CallersBucket:
         info = await self.read()
         role = replication_rules.get_role(info.settings)
         if await authorize_pass_role(s3_request, role) != get_role_id(info.settings):
-            # Storing the configuration again would bind the name anew, and could lift the role's limits.
+            # Storing the configuration again would rebind the name, and could lift the role's limits.
             raise CodedError(
                 "InvalidRequest",
                 f"The role {role[:2048]} was created or deleted after the replication rules of {self.name} were "
