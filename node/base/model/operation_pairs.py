@@ -24,6 +24,7 @@ class State(StrEnum):
     REBUILD = "rebuild"
     COLD_DATA = "cold data"
     UNFINALIZED_UPGRADE = "unfinalized upgrade"
+    STANDBY = "standby"  # this store is one
 
 
 class Operation(StrEnum):
@@ -44,6 +45,7 @@ class Operation(StrEnum):
     JOIN = "join"
     DRIVE_REPLACEMENT = "drive replacement"
     SCRUB = "scrub"
+    STANDBY = "copying to a standby"
     UPKEEP = "upkeep"  # only for jobs that need no complete view of a bucket
 
 
@@ -77,28 +79,31 @@ _REPORT = _waits("no inventory report is written before the bucket has all its v
 _RESYNC = _waits("a resync replicates only what is copied, and repeats until the end")
 _BLANK = _waits("a drive is scrubbed after its rebuild")
 _NO_LAYOUT = _refused("this needs a finalized upgrade")
+_READS = _refused("this store is a standby, and serves only reads")
+_PRIMARY = _waits("this store is a standby, and only its primary does this")
 _POOLS = _refused("a pool change is in progress")
 _NO_PEERS = _refused("nodes can join only after the takeover, because they cannot read MinIO's files")  # fmt: skip
 
 # fmt: off
 _ROWS = {
-    #                             takeover    migration restore  layout  rebuild    cold unfinalized
-    Operation.TAKEOVER:          (OK,         OK,       OK,      OK,     _DELETION, OK,  OK),
-    Operation.LIVE_MIGRATION:    (OK,         OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.RESTORE:           (OK,         OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.LAYOUT_CHANGE:     (_OLD_DISK,  OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT),
-    Operation.REBUILD:           (OK,         OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.TRANSITION:        (_COLD,      OK,       _COLD,   OK,     OK,        OK,  OK),
-    Operation.FINALIZE:          (OK,         OK,       OK,      _POOLS, OK,        OK,  OK),
-    Operation.REPLICATION:       (_RESYNC,    _RESYNC,  _RESYNC, OK,     OK,        OK,  OK),
-    Operation.EXPIRATION:        (_EXPIRY,    _EXPIRY,  _EXPIRY, OK,     OK,        OK,  OK),
-    Operation.INVENTORY:         (_REPORT,    _REPORT,  _REPORT, OK,     OK,        OK,  OK),
-    Operation.BACKUP:            (OK,         OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.REWIND:            (OK,         OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.JOIN:              (_NO_PEERS,  OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT),
-    Operation.DRIVE_REPLACEMENT: (_ORIGINALS, OK,       OK,      OK,     OK,        OK,  OK),
-    Operation.SCRUB:             (OK,         OK,       OK,      OK,     _BLANK,    OK,  OK),
-    Operation.UPKEEP:            (OK,         OK,       OK,      OK,     OK,        OK,  OK),
+    #                             takeover    migration restore  layout  rebuild    cold unfinalized standby
+    Operation.TAKEOVER:          (OK,         OK,       OK,      OK,     _DELETION, OK,  OK,         _READS),
+    Operation.LIVE_MIGRATION:    (OK,         OK,       OK,      OK,     OK,        OK,  OK,         _READS),
+    Operation.RESTORE:           (OK,         OK,       OK,      OK,     OK,        OK,  OK,         _READS),
+    Operation.LAYOUT_CHANGE:     (_OLD_DISK,  OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT, OK),
+    Operation.REBUILD:           (OK,         OK,       OK,      OK,     OK,        OK,  OK,         OK),
+    Operation.TRANSITION:        (_COLD,      OK,       _COLD,   OK,     OK,        OK,  OK,         _PRIMARY),
+    Operation.FINALIZE:          (OK,         OK,       OK,      _POOLS, OK,        OK,  OK,         OK),
+    Operation.REPLICATION:       (_RESYNC,    _RESYNC,  _RESYNC, OK,     OK,        OK,  OK,         _PRIMARY),
+    Operation.EXPIRATION:        (_EXPIRY,    _EXPIRY,  _EXPIRY, OK,     OK,        OK,  OK,         _PRIMARY),
+    Operation.INVENTORY:         (_REPORT,    _REPORT,  _REPORT, OK,     OK,        OK,  OK,         _PRIMARY),
+    Operation.BACKUP:            (OK,         OK,       OK,      OK,     OK,        OK,  OK,         OK),
+    Operation.REWIND:            (OK,         OK,       OK,      OK,     OK,        OK,  OK,         _READS),
+    Operation.JOIN:              (_NO_PEERS,  OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT, OK),
+    Operation.DRIVE_REPLACEMENT: (_ORIGINALS, OK,       OK,      OK,     OK,        OK,  OK,         OK),
+    Operation.SCRUB:             (OK,         OK,       OK,      OK,     _BLANK,    OK,  OK,         OK),
+    Operation.STANDBY:           (OK,         OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT, OK),
+    Operation.UPKEEP:            (OK,         OK,       OK,      OK,     OK,        OK,  OK,         OK),
 }
 # fmt: on
 
@@ -117,6 +122,7 @@ _REMEDIES = {
     State.LAYOUT_CHANGE: "wait for its end (see `holdfast pool list`)",
     State.REBUILD: "bring back offline drives, and wait for any rebuild (see `holdfast heal`)",
     State.UNFINALIZED_UPGRADE: "run `holdfast upgrade finalize`, with no node held by HOLDFAST_FEATURE_LEVEL",
+    State.STANDBY: "use the primary, or run `holdfast standby promote`",
 }
 
 
