@@ -40,6 +40,7 @@ def build_main_process_jobs(
     # A copy of the store has the original's rules, and must not change its remote data (decision 0068).
     is_copy = node.formation.bootstrap.finder.copies.lineage.is_copy
     engine.cold.may_change_targets = not is_copy
+    engine.identity.standby_link.is_copy = is_copy
     voters = VoterChanger(
         me=engine.topology.me,
         get_layout=lambda: node.formation.bootstrap.cluster,

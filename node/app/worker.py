@@ -333,6 +333,7 @@ class Worker:
             core, self._build_siblings(), self._listeners, topology, keks
         )
         engine.cold.may_change_targets = not self._format.is_copy
+        engine.identity.standby_link.is_copy = self._format.is_copy
         engine.start(build_worker_jobs(engine))
         self._detach_non_member_drives()
         served = {m: each for m, each in engine.rpc_handlers.items() if LANES[m] in DATA_LANES}

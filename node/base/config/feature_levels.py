@@ -32,4 +32,5 @@ RANGE_COMPARISON = 8  # any node compares a key range with a replication target
 PLACEHOLDERS = 8  # records of migrating versions whose data is still at the source
 LARGE_COLD = 8  # objects above 5 GiB in cold storage
 TWO_WAY_REPLICATION = 8  # rules with ReplicaModifications or DeleteReplication
+STANDBY = 8  # the link to a standby: formats 3 and 4 of the identity document
 NEWEST = 8

@@ -27,6 +27,11 @@ from node.services.identity.directory_encryption import (
 )
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
 from node.services.identity.steps import run_in_steps
+from node.services.identity.stored_link import StoredLink
+
+Revision = tuple[Directory, StoredLink | None]
+# Returns what to store after a snapshot. If it returns the snapshot's own values, nothing is stored.
+Revise = Callable[[DirectorySnapshot], Awaitable[Revision]]
 
 
 class DirectoryCommitter:
@@ -59,21 +64,20 @@ class DirectoryCommitter:
 
     async def commit(
         self,
-        modify: Callable[[Directory], Directory],
+        revise: Revise,
         deadline: float,
         *,
         rewrite: bool,
         is_copy: bool,
-    ) -> tuple[Directory, int | None]:
-        """Returns the directory and its new version, which is None if nothing had to be stored."""
+    ) -> tuple[DirectorySnapshot, bool]:
+        """Returns the resulting snapshot, and whether it had to be stored."""
         async with self._changing:
             while self._clock.monotonic() < deadline:
                 base = await self._read(deadline)
-                directory = modify(base.directory)
-                if directory is base.directory and not (
-                    rewrite and self.is_rewrite_due(base.version)
-                ):
-                    return directory, None
+                directory, link = await revise(base)
+                is_same = directory is base.directory and link == base.stored_link
+                if is_same and not (rewrite and self.is_rewrite_due(base.version)):
+                    return base, False
                 # Older nodes identify owners by user name only.
                 if not is_copy and not self._nodes_below_level(IDENTITIES):
                     directory = await run_in_steps(
@@ -87,7 +91,9 @@ class DirectoryCommitter:
                 if base.head is None:
                     self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
-                data, head = await self._store.prepare_document(base, directory, data_key, deadline)
+                data, head = await self._store.prepare_document(
+                    base, directory, link, data_key, deadline
+                )
                 try:
                     written = await self._documents.write(
                         DOCUMENT, data, expected=base.version, deadline=deadline
@@ -97,14 +103,15 @@ class DirectoryCommitter:
                 self.needs_rewrap = False
                 if head is not None and not rewrite and len(data) > 4 * limits.IDENTITY_HEAD_BYTES:
                     self._oversized_version = written.version
-                self._install(DirectorySnapshot(directory, written.version, data_key, head), data)
+                snapshot = DirectorySnapshot(directory, written.version, data_key, head, link)
+                self._install(snapshot, data)
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
         found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
         for policy, warnings in found.items():
             self._log.warning("policy has warnings", policy=policy, doubts=warnings)
-        return directory, written.version
+        return snapshot, True
 
     def _check_format_supported(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""

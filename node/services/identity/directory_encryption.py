@@ -8,6 +8,9 @@ it.
 The head of a log (node.services.identity.directory_log) has the same envelope with format 2. Its segments are encrypted
 with the same data key and bound to their names, so a new secret rewrites only the head.
 
+A store with a standby seals its link (node.services.identity.stored_link) together with the directory or the head, as
+format 3 or 4. Older releases refuse these formats, so they cannot drop the link.
+
 A node's local copy also stores the version, under a MAC of the data key. Otherwise a copy with a corrupt version
 could pass for the newest.
 
@@ -36,6 +39,8 @@ from node.runtime.interfaces import CpuExecutor, Rng
 DOCUMENT = "config/iam/directory"
 FORMAT = 1
 HEAD_FORMAT = 2
+_WITH_LINK = {FORMAT: 3, HEAD_FORMAT: 4}
+_AAD_SUFFIXES = {FORMAT: b"", HEAD_FORMAT: b"\0head", 3: b"\0link", 4: b"\0link head"}
 _MAX_WRAPS = 8
 
 
@@ -80,6 +85,7 @@ class DecryptedDocument:
     is_head: bool
     data_key: bytes = field(repr=False)
     rewrap: bool
+    link: bytes = field(default=b"", repr=False)
 
 
 async def derive_keks(
@@ -157,9 +163,11 @@ class DirectoryCipher:
             raise WrongSecret
         plain = open_sealed(data_key, stored.sealed, self._build_aad(stored.format))
         current = any(wrap.kek_id == self._current for wrap in stored.wraps)
-        return DecryptedDocument(
-            plain, stored.format == HEAD_FORMAT, data_key, mine and not current
-        )
+        link = b""
+        if stored.format in _WITH_LINK.values():
+            link, plain = msgspec.msgpack.decode(plain, type=tuple[bytes, bytes])
+        is_head = stored.format in (HEAD_FORMAT, _WITH_LINK[HEAD_FORMAT])
+        return DecryptedDocument(plain, is_head, data_key, mine and not current, link)
 
     def _unwrap_data_key(self, stored: _StoredDirectory) -> bytes | None:
         for wrap in stored.wraps:
@@ -168,11 +176,11 @@ class DirectoryCipher:
                 return unwrap_key(kek, wrap.wrapped, cluster_id=self._cluster_id)
         return None
 
-    def encrypt(self, directory: Directory, data_key: bytes) -> bytes:
-        return self._encrypt_document(FORMAT, encode_directory(directory), data_key)
+    def encrypt(self, directory: Directory, data_key: bytes, link: bytes = b"") -> bytes:
+        return self._encrypt_document(FORMAT, encode_directory(directory), data_key, link)
 
-    def encrypt_head(self, plain: bytes, data_key: bytes) -> bytes:
-        return self._encrypt_document(HEAD_FORMAT, plain, data_key)
+    def encrypt_head(self, plain: bytes, data_key: bytes, link: bytes = b"") -> bytes:
+        return self._encrypt_document(HEAD_FORMAT, plain, data_key, link)
 
     def encrypt_segment(self, plain: bytes, name: str, data_key: bytes) -> bytes:
         return seal(data_key, plain, self._rng.bytes(NONCE_BYTES), self._build_segment_aad(name))
@@ -182,12 +190,17 @@ class DirectoryCipher:
         return open_sealed(data_key, data, self._build_segment_aad(name))
 
     def _build_aad(self, document_format: int) -> bytes:
-        return self._aad if document_format == FORMAT else self._aad + b"\0head"
+        return self._aad + _AAD_SUFFIXES[document_format]
 
     def _build_segment_aad(self, name: str) -> bytes:
         return self._aad + b"\0segment " + name.encode()
 
-    def _encrypt_document(self, document_format: int, plain: bytes, data_key: bytes) -> bytes:
+    def _encrypt_document(
+        self, document_format: int, plain: bytes, data_key: bytes, link: bytes
+    ) -> bytes:
+        if link:
+            document_format = _WITH_LINK[document_format]
+            plain = msgspec.msgpack.encode((link, plain))
         nonce = self._rng.bytes
         wraps = tuple(
             _WrappedKey(
@@ -237,7 +250,9 @@ def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str, newest
 
 
 def _decode_directory(data: bytes) -> _StoredDirectory:
-    stored = _decode_and_check_format(data, _StoredDirectory, "the identity document", HEAD_FORMAT)
+    stored = _decode_and_check_format(
+        data, _StoredDirectory, "the identity document", max(_AAD_SUFFIXES)
+    )
     if not 0 < len(stored.wraps) <= _MAX_WRAPS:
         raise CorruptDirectory(f"the identity document has {len(stored.wraps)} wrapped keys")
     return stored

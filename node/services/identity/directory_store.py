@@ -21,6 +21,7 @@ from iam.ids import bind_trust_policies_in_steps
 from iam.model import Directory
 from node.base import limits
 from node.base.errors import HoldfastError, Unavailable
+from node.base.model.standby import StandbyLink
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.interfaces import Clock
@@ -30,6 +31,7 @@ from node.services.identity.directory_encryption import DecryptedDocument, Direc
 from node.services.identity.directory_log import Head, Segment, segment_name
 from node.services.identity.interfaces import DirectoryCopyStore, LogSegments
 from node.services.identity.steps import run_in_steps
+from node.services.identity.stored_link import StoredLink, decode_link, encode_link
 
 SEGMENT_PREFIX = "config/iam/log/"
 CONVERSION_RETRY_S = 60.0
@@ -48,6 +50,11 @@ class DirectorySnapshot:
     version: int
     data_key: bytes | None = field(repr=False)
     head: Head | None = field(default=None, repr=False)
+    stored_link: StoredLink | None = None
+
+    @property
+    def link(self) -> StandbyLink | None:
+        return None if self.stored_link is None else self.stored_link.link
 
 
 class DirectoryStore:
@@ -80,19 +87,19 @@ class DirectoryStore:
         is_local_copy: bool = False,
     ) -> DirectorySnapshot:
         """Returns a document's directory, reusing what it can of `previous`. Raises IamError or Unavailable."""
-        key = opened.data_key
+        key, link = opened.data_key, decode_link(opened.link)
         if not opened.is_head:
             known = None if previous is None else previous.directory
             directory = await run_in_steps(stored.decode_in_steps(opened.plain, known))
             directory = await run_in_steps(bind_trust_policies_in_steps(directory))
-            return DirectorySnapshot(directory, version, key)
+            return DirectorySnapshot(directory, version, key, None, link)
         head, rows = log.decode_log_record(opened.plain, Head), None
         read = partial(self._read_local_segment if is_local_copy else self._read_segment, key)
         if previous is not None and previous.head is not None and previous.data_key == key:
             rows = await log.catch_up(previous.directory.rows, previous.head, head, read)
         if rows is None:
             rows = await log.load_rows(head, read)
-        return DirectorySnapshot(Directory.from_rows(rows), version, key, head)
+        return DirectorySnapshot(Directory.from_rows(rows), version, key, head, link)
 
     def describe_segments(self, snapshot: DirectorySnapshot) -> LogSegments | None:
         """Returns the segments that a copy of the snapshot needs, or None if it is a single document."""
@@ -138,7 +145,12 @@ class DirectoryStore:
 
     # ---- writing --------------------------------------------------------------------------------------
     async def prepare_document(
-        self, base: DirectorySnapshot, directory: Directory, key: bytes, deadline: float
+        self,
+        base: DirectorySnapshot,
+        directory: Directory,
+        link: StoredLink | None,
+        key: bytes,
+        deadline: float,
     ) -> tuple[bytes, Head | None]:
         """Returns the document that commits `directory` after `base`, and its head if it has one.
 
@@ -156,10 +168,10 @@ class DirectoryStore:
         elif head is None and self._is_conversion_due(directory):
             head = await self._store_initial_segments(base, key, until)
         if head is None:
-            data = self._cipher.encrypt(directory, key)
+            data = self._cipher.encrypt(directory, key, encode_link(link))
         else:
             head = log.append_change(head, old, new)
-            data = self._cipher.encrypt_head(msgspec.msgpack.encode(head), key)
+            data = self._cipher.encrypt_head(msgspec.msgpack.encode(head), key, encode_link(link))
         if len(data) > limits.IDENTITY_DOCUMENT_BYTES:
             what = "directory" if head is None else "change"
             raise LimitExceeded("bytes", what, limits.IDENTITY_DOCUMENT_BYTES)

@@ -24,6 +24,7 @@ from node.services.identity import directory_copy
 from node.services.identity.directory_store import UNLIMITED_GROWTH_BYTES
 from node.services.identity.replica import DirectoryReplica
 from node.services.identity.steps import run_in_steps
+from node.services.identity.stored_link import require_primary
 
 # Called with an account's name and a deadline, so that the default account can list the buckets it leaves.
 RelabelBuckets = Callable[[str, float], Awaitable[None]]
@@ -108,6 +109,7 @@ class DirectoryWriter:
         if self.relabel_buckets is not None:
             snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
             accounts.remove_account(snapshot.directory, name)  # raises if it would be refused
+            require_primary(snapshot.stored_link)
             await self.relabel_buckets(name, deadline)
         await self._replica.update(
             lambda directory: accounts.remove_account(directory, name), deadline=deadline

@@ -8,6 +8,8 @@ from iam import accounts, mfa
 from iam.errors import WrongCode
 from node.base import limits
 from node.runtime.interfaces import Clock
+from node.services.identity.directory_committer import Revision
+from node.services.identity.directory_store import DirectorySnapshot
 from node.services.identity.replica import DirectoryReplica
 
 MFA_BACKOFF_S = 300.0  # after MAX_MFA_FAILURES, each node allows one attempt per this interval
@@ -43,9 +45,10 @@ class MfaVerifier:
             self._failures[key] = count + 1, self._clock.monotonic()
             raise
         use_code = partial(mfa.use_code, name=device, user=user, code=code, now_s=now_s)
-        await self._replica.update(
-            lambda directory: accounts.modify_account(directory, account, use_code),
-            deadline=deadline,
-        )
+
+        async def revise(base: DirectorySnapshot) -> Revision:  # a standby issues sessions too
+            return accounts.modify_account(base.directory, account, use_code), base.stored_link
+
+        await self._replica.revise(revise, deadline=deadline)
         self._failures.pop(key, None)
         return now_s

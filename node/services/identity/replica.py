@@ -46,7 +46,7 @@ from node.services.identity.announcements import (
     decode_version_announcement,
     encode_version_announcement,
 )
-from node.services.identity.directory_committer import DirectoryCommitter
+from node.services.identity.directory_committer import DirectoryCommitter, Revise, Revision
 from node.services.identity.directory_encryption import (
     DOCUMENT,
     DecryptedDocument,
@@ -56,6 +56,7 @@ from node.services.identity.directory_repair import DirectoryRepair
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
 from node.services.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.services.identity.replica_copy import ReplicaCopy
+from node.services.identity.stored_link import require_primary
 
 VERSION_NAME = "identity"  # in heartbeats
 _READ = BACKGROUND_CALLS["identity_refresh"]
@@ -363,7 +364,7 @@ class DirectoryReplica:
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         if self.committer.is_rewrite_due(self._current_version()):
             is_rewrap = self.committer.needs_rewrap
-            await self._commit_and_announce(lambda directory: directory, deadline, rewrite=True)
+            await self._commit_and_announce(_keep_contents, deadline, rewrite=True)
             if is_rewrap:
                 self._log.info("IAM directory rewrapped with current cluster secret")
         if self._verified and self.snapshot is not None:
@@ -378,29 +379,40 @@ class DirectoryReplica:
         Returns once a quorum of nodes has applied the result. Raises what `modify` raises, or OutcomeUnknown if too
         few nodes have applied the stored change or if it is unknown whether it was stored.
         With `is_copy`, new users keep the owner names, and therefore the ids, that they had in another cluster.
+        A standby, and a primary during a planned switch, refuse the change (`require_primary`).
         """
 
-        async def attempt(until: float) -> Directory:
-            return await self._commit_and_announce(modify, until, is_copy=is_copy)
+        async def revise(base: DirectorySnapshot) -> Revision:
+            directory = modify(base.directory)
+            if directory is not base.directory:
+                require_primary(base.stored_link)
+            return directory, base.stored_link
+
+        return (await self.revise(revise, is_copy=is_copy, deadline=deadline)).directory
+
+    async def revise(
+        self, revise: Revise, *, is_copy: bool = False, deadline: float
+    ) -> DirectorySnapshot:
+        """Like `update`, but it can also change the link to a standby, and it works in every role."""
+
+        async def attempt(until: float) -> DirectorySnapshot:
+            return await self._commit_and_announce(revise, until, is_copy=is_copy)
 
         return await self._guard.run_with_retries(
             "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
         )
 
     async def _commit_and_announce(
-        self,
-        modify: Callable[[Directory], Directory],
-        deadline: float,
-        *,
-        rewrite: bool = False,
-        is_copy: bool = False,
-    ) -> Directory:
-        directory, version = await self.committer.commit(
-            modify, deadline, rewrite=rewrite, is_copy=is_copy
+        self, revise: Revise, deadline: float, *, rewrite: bool = False, is_copy: bool = False
+    ) -> DirectorySnapshot:
+        snapshot, is_stored = await self.committer.commit(
+            revise, deadline, rewrite=rewrite, is_copy=is_copy
         )
-        if version is not None:
-            await announce_to_quorum(self._broadcaster, self._clock, self.nodes, version, deadline)
-        return directory
+        if is_stored:
+            await announce_to_quorum(
+                self._broadcaster, self._clock, self.nodes, snapshot.version, deadline
+            )
+        return snapshot
 
     def _install_own_change(self, snapshot: DirectorySnapshot, document: bytes) -> None:
         if snapshot.version > self._current_version():
@@ -417,3 +429,7 @@ class DirectoryReplica:
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.wait_for_version(version, deadline=deadline)
         return encode_version_announcement(found.version)
+
+
+async def _keep_contents(base: DirectorySnapshot) -> Revision:
+    return base.directory, base.stored_link

@@ -51,6 +51,7 @@ from node.services.identity.replica import DirectoryReplica
 from node.services.identity.service_roles import ServiceRoleProvider
 from node.services.identity.sessions import SessionTokenService
 from node.services.identity.sign_on import NO_PROVIDERS, PolicyNaming, SignOnRules
+from node.services.identity.standby_link import StandbyLinkStore
 
 CREDENTIALS_KEPT = 4096  # per version of the directory
 
@@ -87,6 +88,7 @@ class IdentityService:
         self._callers_of: DirectorySnapshot | None = None
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng, relabel_buckets)
         self.backup = DirectoryBackup(root_user, replica)
+        self.standby_link = StandbyLinkStore(replica)
         self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoleProvider(replica)
         # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.

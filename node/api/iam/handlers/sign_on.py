@@ -27,6 +27,7 @@ from node.base.config.openid_providers import SignOnProvider
 from node.base.errors import Unavailable
 from node.runtime.observe import audit
 from node.services.identity import openid
+from node.services.identity.stored_link import IdentitiesReadOnly
 
 WEB_IDENTITY, CLIENT_GRANTS = "AssumeRoleWithWebIdentity", "AssumeRoleWithClientGrants"
 _SHORTEST_S, _LONGEST_S = 900, 365 * 86_400
@@ -165,7 +166,8 @@ async def _record_sign_in(
     is_stored = own_keys.find_record(directory, sign_in) is not None
     if is_stored and record(directory, sign_in, math.inf) is not directory:
         return await call.update_directory(record, sign_in, resolution_s)
-    with suppress(Unavailable, DirectoryError):  # such as a limit, or a feature level below 7
+    # A DirectoryError is a limit, for example, or a feature level below 7.
+    with suppress(Unavailable, DirectoryError, IdentitiesReadOnly):
         if has_quorum and record(directory, sign_in, resolution_s) is not directory:
             return await call.update_directory(record, sign_in, resolution_s)
     return directory

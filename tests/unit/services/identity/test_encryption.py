@@ -64,8 +64,8 @@ def test_altered_cut_and_moved_documents_are_refused() -> None:
         _vault(OLD).decrypt(altered, None)
     with pytest.raises(CorruptDirectory):
         _vault(OLD).decrypt(sealed[:20], None)
-    with pytest.raises(CorruptDirectory, match="format 3"):
-        _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x03"), None)
+    with pytest.raises(CorruptDirectory, match="format 5"):
+        _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x05"), None)
     with pytest.raises(SealBroken):  # a directory cannot pass for the head of a log
         _vault(OLD).decrypt(sealed.replace(b"\xa6format\x01", b"\xa6format\x02"), None)
     with pytest.raises((WrongSecret, SealBroken)):
