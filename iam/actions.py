@@ -120,6 +120,7 @@ _ACTIONS = {
     RebuildDrive ReleaseLock RemoveDrive RemoveNode RemovePool ReplaceNode RestartNode RestoreBackup
     RotateMasterKey SetBucketQuota SetLayout
     StartCensus StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
+    DiscardUnsent FollowPrimary InviteStandby ListUnsent PromoteStandby RemoveStandby SetStandbyAddress VerifyStandby
     """,
 }
 KNOWN = {
@@ -127,10 +128,11 @@ KNOWN = {
     for service, names in _ACTIONS.items()
     for name in names.split()
 }
-# In lower case. No policy can grant these, because they reveal or set the secrets of every account.
+# In lower case. No policy can grant these, because they reveal or set the secrets or data of every account.
 ROOT_ACTIONS = frozenset(
     {"admin:createbackup", "admin:restorebackup", "admin:exportidentities", "admin:copyidentities"}
-    | {"admin:invitenode"}
+    | {"admin:invitenode", "admin:invitestandby", "admin:followprimary", "admin:promotestandby"}
+    | {"admin:removestandby", "admin:setstandbyaddress", "admin:listunsent", "admin:discardunsent"}
 )
 _MAX_SUGGESTIONS = 10  # per policy; each takes milliseconds
 _SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 against "GetObject"

@@ -310,6 +310,7 @@ STOP_S = 9.5  # forced exit after SIGTERM, which is as safe as a power failure
 NODE_POLL_INTERVAL_S = 0.5  # between polls during a rolling restart
 LAYOUT_REQUEST_TIMEOUT_S = 60.0  # adding drives starts and formats them
 REPLICATION_SETUP_TIMEOUT_S = 40.0  # for one bucket; it takes some 15 round trips to the target
+STANDBY_REQUEST_TIMEOUT_S = 35.0  # a planned switch may take 30 s
 NODE_RESTART_TIMEOUT_S = 600.0  # timeout of each step of a rolling restart
 REPAIR_STATUS_DELAY_S = 5.0  # time for a node to learn the repair backlog of all drives
 BOOTSTRAP_REPORT_S = 5.0  # between log lines that report what bootstrap is waiting for

@@ -45,6 +45,7 @@ from node.cli.logs import show_logs, show_recent_requests
 from node.cli.nodes import ForceDataLoss
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.salvage import salvage_drive
+from node.cli.standby.commands import build_standby_app
 from node.cli.status_output import describe_passed_check, list_actions, print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, print_line
@@ -70,6 +71,7 @@ def register_commands(app: typer.Typer) -> None:
     app.add_typer(build_heal_app(), name="heal")
     app.add_typer(build_jobs_app(), name="jobs")
     app.add_typer(build_layout_app(), name="layout")
+    app.add_typer(build_standby_app(), name="standby")
     command_groups = (
         (
             "bucket",

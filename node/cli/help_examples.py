@@ -149,6 +149,20 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast replication verify photos --content",
     ),
     "replication resync": ("holdfast replication resync photos",),
+    "standby": ("holdfast standby --wait", "holdfast standby --check"),
+    "standby invite": (
+        "holdfast standby invite",
+        "holdfast standby invite --url https://s3.example.com",
+    ),
+    "standby follow": (
+        "holdfast standby follow TOKEN",
+        "holdfast standby follow - --url https://standby.example.com",
+    ),
+    "standby promote": ("holdfast standby promote", "holdfast standby promote --yes"),
+    "standby verify": ("holdfast standby verify",),
+    "standby unsent": ("holdfast standby unsent", "holdfast standby unsent --discard"),
+    "standby address": ("holdfast standby address https://standby.example.com",),
+    "standby remove": ("holdfast standby remove",),
     "migrate plan": ("holdfast migrate plan minio", "holdfast migrate plan minio photos docs"),
     "migrate start": (
         "holdfast migrate start minio photos docs",

@@ -367,6 +367,10 @@ class DestinationBacklog(Struct, frozen=True, kw_only=True):
     problem: str = ""
 
 
+class DiscardResult(Struct, frozen=True, kw_only=True):
+    more: bool
+
+
 class Group(Struct, frozen=True, kw_only=True):
     name: str
     created_s: float
@@ -633,6 +637,45 @@ class PolicyAudit(Struct, frozen=True, kw_only=True):
     next_after: str | None
 
 
+class StandbyVerification(Struct, frozen=True, kw_only=True):
+    started_s: float
+    finished_s: float
+    keys: int
+    corrected: int
+
+
+class Standby(Struct, frozen=True, kw_only=True):
+    now_s: float
+    role: str | None = None
+    term: int = 0
+    since_s: float = 0.0
+    peer_urls: tuple[str, ...] = ()
+    invitation_expires_s: float = 0.0
+    contact_s: float = 0.0
+    contact_error: str = ""
+    complete_until_s: float = 0.0
+    lag_s: float | None = None
+    waiting_changes: int = 0
+    comparing_buckets: int = 0
+    compared_keys: int = 0
+    verification: StandbyVerification | None = None
+    error: str = ""
+    stopped: bool = False
+    not_covered: tuple[str, ...] = ()
+    retained: int = 0
+    unsent: int = 0
+    own_unsent: int = 0
+    summary: str = ""
+    details: tuple[tuple[str, str], ...] = ()
+    actions: tuple[str, ...] = ()
+
+
+class PromotionPlan(Struct, frozen=True, kw_only=True):
+    planned: bool
+    reason: str = ""
+    status: Standby
+
+
 class TracedRequest(Struct, frozen=True, kw_only=True):
     finished_s: float
     request_id: str
@@ -702,6 +745,11 @@ class SourceBuckets(Struct, frozen=True, kw_only=True):
     buckets: tuple[str, ...] = ()
 
 
+class StandbyInvitation(Struct, frozen=True, kw_only=True):
+    token: str
+    expires_s: float
+
+
 class SupportBundle(Struct, frozen=True, kw_only=True):
     node: str
     files: dict[str, str]
@@ -725,6 +773,20 @@ class UnreadableObjects(Struct, frozen=True, kw_only=True):
     next_after: str | None = None
     gaps: tuple[str, ...] = ()
     scanned_s: float | None = None
+
+
+class UnsentWrite(Struct, frozen=True, kw_only=True):
+    kind: str
+    bucket: str
+    key: str
+    versions: int = 0
+    size_bytes: int = 0
+    modified_s: float = 0.0
+
+
+class UnsentWrites(Struct, frozen=True, kw_only=True):
+    entries: tuple[UnsentWrite, ...] = ()
+    next_after: str | None = None
 
 
 class User(Struct, frozen=True, kw_only=True):

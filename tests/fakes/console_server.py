@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any
 
@@ -16,8 +17,10 @@ from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
 from node.api.s3.app import create_app
 from node.app.status.problems import merge
+from node.app.status.standby import describe_standby
 from node.base import limits
 from node.base.errors import CodedError
+from node.base.model.standby import StandbyStatus
 from node.runtime.guard.guard import Guard
 from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
@@ -158,6 +161,8 @@ class FakeClusterView:
         default_factory=lambda: models.MetricsHistory(step_s=10, nodes=("node1:9002",))
     )
     active: models.Alerts = field(default_factory=models.Alerts)
+    link: StandbyStatus = field(default_factory=lambda: StandbyStatus(now_s=1.8e9))
+    unsent: list[models.UnsentWrite] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         for subject in fields(ClusterAdmin):
@@ -230,6 +235,49 @@ class FakeClusterView:
     ) -> models.ClockStatus:
         self.asked.append(("confirm clock", wanted))
         return await self.read_clock(deadline=deadline)
+
+    async def read_standby(self, *, deadline: float) -> models.Standby:
+        return describe_standby(self.link)
+
+    async def invite_standby(
+        self, urls: Sequence[str], *, deadline: float
+    ) -> models.StandbyInvitation:
+        self.asked.append(("invite standby", urls))
+        return models.StandbyInvitation(token="the-token", expires_s=1.8e9)
+
+    async def follow_primary(
+        self, given: models.FollowRequest, *, deadline: float
+    ) -> models.Standby:
+        self.asked.append(("follow", given))
+        return describe_standby(self.link)
+
+    async def verify_standby(self, *, deadline: float) -> models.Standby:
+        self.asked.append(("verify standby", None))
+        return describe_standby(self.link)
+
+    async def plan_promotion(self, *, deadline: float) -> models.PromotionPlan:
+        reason, status = self.link.contact_error, describe_standby(self.link)
+        return models.PromotionPlan(planned=not reason, reason=reason, status=status)
+
+    async def promote_standby(self, *, failover: bool, deadline: float) -> models.Standby:
+        self.asked.append(("promote", failover))
+        return describe_standby(self.link)
+
+    async def set_peer_urls(self, urls: Sequence[str], *, deadline: float) -> models.Standby:
+        self.asked.append(("address", urls))
+        return describe_standby(self.link)
+
+    async def remove_standby(self, *, deadline: float) -> None:
+        self.asked.append(("remove standby", None))
+
+    async def list_unsent(self, after: str, limit: int, *, deadline: float) -> models.UnsentWrites:
+        rest = [each for each in self.unsent if each.key > after]
+        cursor = rest[limit - 1].key if rest[limit:] else None
+        return models.UnsentWrites(entries=tuple(rest[:limit]), next_after=cursor)
+
+    async def discard_unsent(self, *, deadline: float) -> bool:
+        del self.unsent[:1]
+        return bool(self.unsent)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
         self.asked.append(("finalize", None))

@@ -21,6 +21,7 @@ from node.api.admin.models import (
     ClusterStatus,
     ConfigValue,
     ConfirmClockRequest,
+    FollowRequest,
     IncompleteUploads,
     Jobs,
     KeyScanRequest,
@@ -37,6 +38,7 @@ from node.api.admin.models import (
     NewMigration,
     NodeReadiness,
     Pools,
+    PromotionPlan,
     RecentLogLines,
     RecentRequests,
     RedundancyScan,
@@ -44,9 +46,12 @@ from node.api.admin.models import (
     ReplicationSetup,
     ReplicationStatus,
     ScrubStatus,
+    Standby,
+    StandbyInvitation,
     SupportBundle,
     TakeoverLosses,
     UnreadableObjects,
+    UnsentWrites,
     UpdateJobRequest,
     Upgrade,
     VaultKeys,
@@ -147,6 +152,7 @@ class ClusterAdmin:
     view: ClusterView
     replication: ReplicationView
     replication_targets: ReplicationTargetControl
+    standby: StandbyCommands
     inviter: NodeInviter
     repair: RepairControl
     jobs: JobControl
@@ -203,6 +209,34 @@ class ReplicationTargetControl(Protocol):
         self, info: BucketInfo, destination: str, *, merge: bool, dry_run: bool, deadline: float
     ) -> ReplicationSetup:
         """Checks and prepares TARGET/BUCKET for the bucket's replicas. Raises ClientError if it is not available."""
+
+
+class StandbyCommands(Protocol):
+    """A command that this store's role does not allow raises ClientError."""
+
+    async def read_standby(self, *, deadline: float) -> Standby: ...
+
+    async def invite_standby(
+        self, urls: Sequence[str], *, deadline: float
+    ) -> StandbyInvitation: ...
+
+    async def follow_primary(self, given: FollowRequest, *, deadline: float) -> Standby: ...
+
+    async def verify_standby(self, *, deadline: float) -> Standby:
+        """Requests a comparison, and returns the status from before that request."""
+
+    async def plan_promotion(self, *, deadline: float) -> PromotionPlan: ...
+
+    async def promote_standby(self, *, failover: bool, deadline: float) -> Standby: ...
+
+    async def set_peer_urls(self, urls: Sequence[str], *, deadline: float) -> Standby: ...
+
+    async def remove_standby(self, *, deadline: float) -> None: ...
+
+    async def list_unsent(self, after: str, limit: int, *, deadline: float) -> UnsentWrites: ...
+
+    async def discard_unsent(self, *, deadline: float) -> bool:
+        """Returns True while more remains."""
 
 
 class RepairControl(Protocol):

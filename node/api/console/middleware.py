@@ -79,6 +79,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
         return "layout"
     if path.startswith("/admin/v1/replication/") and path.endswith("/add") and method == "POST":
         return "replication_setup"
+    if path.startswith("/admin/v1/standby") and method not in _SAFE_METHODS:
+        return "standby"
     if path == "/admin/v1/alerts/test":
         return "alert_test"
     if path == "/admin/v1/openapi.json":

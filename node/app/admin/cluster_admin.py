@@ -13,6 +13,7 @@ from node.app.admin.nodes import NodeAdmin
 from node.app.admin.pools import PoolAdmin
 from node.app.admin.repair import RepairAdmin
 from node.app.admin.replication_targets import ReplicationTargetAdmin
+from node.app.admin.standby import StandbyAdmin
 from node.app.admin.upgrade import UpgradeAdmin
 from node.app.admin.vault_keys import VaultKeyAdmin
 from node.app.status.cluster_status import ClusterStatusReporter
@@ -29,6 +30,7 @@ def build_cluster_admin(
         view=status,
         replication=ReplicationReporter(node, exchange),
         replication_targets=ReplicationTargetAdmin(node, status),
+        standby=StandbyAdmin(node),
         inviter=node.inviter,
         repair=RepairAdmin(node, exchange, status),
         jobs=JobAdmin(node, exchange),

@@ -239,6 +239,13 @@ ADMIN: dict[str, RetryPolicy] = {
         max_waiting=16,
         idempotent=False,
     ),
+    "standby": RetryPolicy(
+        limits.STANDBY_REQUEST_TIMEOUT_S,
+        limits.STANDBY_REQUEST_TIMEOUT_S,
+        max_running=4,
+        max_waiting=16,
+        idempotent=False,
+    ),
     "alert_test": RetryPolicy(60.0, 60.0, max_running=1, max_waiting=4, idempotent=False),
     # The first request builds the OpenAPI document, which takes seconds on a busy machine.
     "schema": RetryPolicy(20.0, 20.0, max_running=16, max_waiting=64),

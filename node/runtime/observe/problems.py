@@ -65,6 +65,24 @@ CODES = {
     ),
     "ReplicationIncomplete": Definition("warning", "see `holdfast replication status BUCKET`"),
     "ReplicationUnverified": Definition("warning", "remove that cause, and run `holdfast replication verify BUCKET`"),
+    "StandbyStopped": Definition(
+        "critical",
+        "to keep the newer data, run `holdfast standby promote` on the standby. To keep the primary's older state, "
+        "run `holdfast standby remove` on the primary, and set up a new, empty standby",
+    ),
+    "StandbyLinkDown": Definition(
+        "warning",
+        "start the other store or repair the network; if its address has changed, run `holdfast standby address URL`. "
+        "If the primary is lost, run `holdfast standby promote` on the standby",
+    ),
+    "StandbyLagging": Definition("warning", "see `holdfast standby`, and `holdfast status` on both stores"),
+    "StandbyUnverified": Definition("warning", "run `holdfast standby verify`"),
+    "StandbyUnsentWrites": Definition(
+        "warning", "on that store, save what you need from `holdfast standby unsent`, and then add --discard"
+    ),
+    "StandbyCopying": Definition("info", "`holdfast standby --wait` shows the progress", needs_action=False),
+    "StandbyNotCovered": Definition("info", "correct that before you promote the standby", needs_action=False),
+    "StandbyRetained": Definition("info", "they are deleted when their locks end", needs_action=False),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"

@@ -163,3 +163,15 @@ from node.api.admin.models.replication_setup import (
     RemoveReplicationRequest,
     ReplicationSetup,
 )
+from node.api.admin.models.standby import (
+    DiscardResult,
+    FollowRequest,
+    PromoteRequest,
+    PromotionPlan,
+    Standby,
+    StandbyAddresses,
+    StandbyInvitation,
+    StandbyVerification,
+    UnsentWrite,
+    UnsentWrites,
+)

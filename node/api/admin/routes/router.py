@@ -27,6 +27,7 @@ from node.api.admin.routes.migrations import add_migration_routes
 from node.api.admin.routes.policy_audit import add_policy_audit_routes
 from node.api.admin.routes.policy_editor import add_policy_editor_routes
 from node.api.admin.routes.replication_setup import add_replication_setup_routes
+from node.api.admin.routes.standby import add_standby_routes
 from node.api.admin.runbooks import find_runbook
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.base import limits
@@ -51,6 +52,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     add_clock_routes(router, services, access)
     _add_replication_routes(router, services, access)
     add_replication_setup_routes(router, services, access)
+    add_standby_routes(router, services, access)
     add_migration_routes(router, services, access)
     add_invitation_routes(router, services, access)
     add_backup_routes(router, services, access)

@@ -1,0 +1,1 @@
+"""`holdfast standby`: sets up, watches and promotes a second store that follows this one."""
