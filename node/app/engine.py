@@ -32,6 +32,7 @@ from node.app.core import ProcessCore
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.siblings import Siblings
 from node.base.config.feature_levels import SCALE
+from node.base.errors import Unavailable
 from node.base.limits import UNLOCK_FLUSH_S
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.drives.startup_classification import DriveClassification
@@ -56,8 +57,11 @@ from node.services.identity.service import IdentityService, create_identity_serv
 from node.services.jobs.repair_pause import RepairPauseFlag
 from node.services.replication.reports import ReportStore
 from node.services.replication.resync_progress import ResyncScanStore
+from node.services.standby.change_log import ChangeLog
+from node.services.standby.write_gate import WriteGate
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
+CHANGE_LOG_FLUSH_S = 2.0
 
 
 class NodeEngine:
@@ -91,6 +95,10 @@ class NodeEngine:
             cluster.member, self.locks, core.dispatcher, core.arena, core.clock
         )
         self.identity: IdentityService = self._build_identity_service(siblings, keks)
+        links = self.identity.standby_link
+        self.change_log = ChangeLog(cluster, path.documents, core.rng, links)
+        self.write_gate = WriteGate(cluster, path.writer, links, self.change_log)
+        links.set_listener(self.write_gate.apply_link)
         own_keys = MasterKeyRing(lambda: self.identity, core.clock, core.rng)
         self.vault_keys, self.vault_client = build_vault_key_ring(core, cluster, own_keys)
         self.remote_targets = endpoints = build_remote_targets(core)
@@ -114,8 +122,11 @@ class NodeEngine:
         self.runner = JobRunner(core.guard, core.clock, core.rng, get_logger("holdfast.jobs"))
         self.pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(core, siblings, path, self.pause)
+        scheduler.is_standby = lambda: self.write_gate.refuses_changes
+        objects.access_log.is_standby = lambda: self.write_gate.is_standby
         register_range_handlers(core, path, objects, endpoints, scheduler)
         self.cold, self.lifecycle = build_lifecycle_jobs(core, path, objects, endpoints, scheduler)
+        self.cold.is_standby = scheduler.is_standby
         self.inventories = build_inventory_job(core, path, objects, scheduler)
         self.resync_scans = ResyncScanStore(path.documents, core.clock)
         self.replication_reports = ReportStore(path.documents, endpoints.servers)
@@ -220,6 +231,9 @@ class NodeEngine:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ACCESS_LOG_FLUSH_S):
                 await self.objects.access_log.flush(everything=True)
+        with contextlib.suppress(Unavailable):
+            deadline = self._core.clock.monotonic() + CHANGE_LOG_FLUSH_S
+            await self.change_log.wait_until_stored(deadline)
         await self.identity.close()
         await self._wait_for_unlock_delivery()
         await self.lock_service.aclose()

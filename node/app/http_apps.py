@@ -55,6 +55,7 @@ def build_s3_app(
         request_bytes=core.memory.request_bytes,
         query=iam,
         madmin=MinioAdminDispatcher(minio_admin),
+        write_gate=lambda: get_engine().write_gate,
     )
 
 

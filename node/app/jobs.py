@@ -99,6 +99,11 @@ def build_main_process_jobs(
 
         return check
 
+    def on_primary(is_due: Callable[[], bool] = lambda: True) -> Callable[[], bool]:
+        """For a job that changes clients' data or a remote target. A standby gets the primary's results."""
+        gate = engine.write_gate
+        return lambda: gate.links.is_known and not gate.refuses_changes and is_due()
+
     def has_trusted_time() -> bool:
         return core.trusted_clock.setting is not None
 
@@ -168,31 +173,35 @@ def build_main_process_jobs(
         # bucket features
         PeriodicJob("usage", usage),
         make_periodic_job("recount", maintenance.recounter.run_once, has_settings),
-        make_periodic_job("lifecycle", engine.lifecycle.run_once, once_serving(has_trusted_time)),
+        make_periodic_job(
+            "lifecycle", engine.lifecycle.run_once, on_primary(once_serving(has_trusted_time))
+        ),
         make_periodic_job("cold-storage", engine.cold.run_once, once_serving(has_trusted_time)),
-        make_periodic_job("inventory", engine.inventories.run_once, once_serving()),
+        make_periodic_job("inventory", engine.inventories.run_once, on_primary(once_serving())),
         make_periodic_job("events", events.run_once, once_serving(events.should_poll_now)),
         make_periodic_job(
             "replication",
             replication.run_once,
-            once_serving(lambda: not is_copy and replication.should_poll_now()),
+            on_primary(once_serving(lambda: not is_copy and replication.should_poll_now())),
         ),
         make_periodic_job(
             "replicated-deletions",
             maintenance.deletion_sweep.run_once,
-            once_serving(maintenance.deletion_sweep.is_due),
+            on_primary(once_serving(maintenance.deletion_sweep.is_due)),
         ),
-        make_periodic_job("remote-owners", collisions.run_once, once_serving(collisions.is_due)),
-        make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
+        make_periodic_job(
+            "remote-owners", collisions.run_once, on_primary(once_serving(collisions.is_due))
+        ),
+        make_periodic_job("resync", maintenance.resync.run_once, on_primary(once_serving())),
         make_periodic_job(
             "migration",
             maintenance.migration.run_once,
-            lambda: has_settings() and not node.takeover.not_ready_reason,
+            on_primary(lambda: has_settings() and not node.takeover.not_ready_reason),
         ),
         make_periodic_job(
             "waiting-operations", maintenance.waiting.run_once, maintenance.waiting.is_due
         ),
-        PeriodicJob("principal-ids", backfill.run_once, once_serving(backfill.is_due)),
+        PeriodicJob("principal-ids", backfill.run_once, on_primary(once_serving(backfill.is_due))),
         *_build_per_process_jobs(engine),
     )
 
@@ -220,6 +229,11 @@ def _build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     reads = engine.data_path.sources.active_reads
     return (
         PeriodicJob("shard-pins", reads.renew_shard_pins, reads.needs_pin_renewal),
+        PeriodicJob(
+            "change-log",
+            engine.change_log.wait_until_stored,
+            engine.change_log.has_unstored_changes,
+        ),
         make_periodic_job("access-log", engine.objects.access_log.run_once),
         PeriodicJob(
             "key-usage",

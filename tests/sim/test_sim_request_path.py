@@ -19,7 +19,7 @@ PRODUCT = tuple(f"{ROOT / package}/" for package in ("node", "erasure", "locks",
 REQUESTS = 40
 
 
-@pytest.mark.parametrize(("method", "most"), [("PUT", (310, 1200)), ("GET", (210, 630))])
+@pytest.mark.parametrize(("method", "most"), [("PUT", (314, 1200)), ("GET", (210, 630))])
 def test_small_request_path_stays_short(method, most):
     entered = Counter()
 

@@ -21,6 +21,7 @@ from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
 from node.api.admin import session
 from node.api.admin.errors import LoginRefused, NotLoggedIn, TooManyAttempts
+from node.api.admin.gated_changes import admit_change, needs_primary
 from node.api.admin.models import LoginRequest
 from node.api.admin.services import TRANSFER, RouteServices, get_request_deadline
 from node.api.http.proxies import resolve_client_origin
@@ -275,6 +276,8 @@ class AccessControl:
                 reason = ": only root can do this" if full.lower() in ROOT_ACTIONS else ""
                 raise AuthError("AccessDenied", f"Access Denied{reason}")
             self._audit_action(request, requester, full)
+            if needs_primary(request.method, request.scope["path"]):
+                await admit_change(request, self._services)
             return requester
 
         return dependency

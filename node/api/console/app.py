@@ -18,6 +18,7 @@ from starlette.exceptions import HTTPException
 from iam.errors import IamError
 from node.api.admin.access_control import AccessControl
 from node.api.admin.errors import HttpErrorDetails, NotLoggedIn, translate_error
+from node.api.admin.gated_changes import confirm_before_response
 from node.api.admin.interfaces import BucketAdmin, ClusterAdmin, IdentityAccess, MigrationControl
 from node.api.admin.revoked_sessions import RevokedSessions
 from node.api.admin.routes import router as api
@@ -61,6 +62,7 @@ class ConsoleApp(FastAPI):
             redoc_url=None,
             servers=[{"url": base}] if base else None,
         )
+        self._services = services
         self._schema: asyncio.Future[JSONResponse] | None = None
         self.access = access = AccessControl(services)
         self._middleware = RequestMiddleware(self._serve, guard, services, metrics)
@@ -91,6 +93,7 @@ class ConsoleApp(FastAPI):
         with ExitStack() as cleanup:
             if select_request_limits_policy(scope["method"], scope["path"]) == "transfer":
                 scope[TRANSFER] = cleanup
+            send = confirm_before_response(scope, send, self._services, cleanup)
             try:
                 await super().__call__(scope, receive, send)
             except RuntimeError as error:

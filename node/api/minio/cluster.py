@@ -281,4 +281,5 @@ async def put_bucket_quota(call: MinioAdminRequest) -> None:
     def change(settings: dict[str, str]) -> None:
         set_quota(settings, Quota(size_bytes=size, objects=get_quota(settings).objects))
 
-    await call.services.store.configure_bucket(call["bucket"], change, deadline=call.deadline)
+    async with call.changing_buckets():
+        await call.services.store.configure_bucket(call["bucket"], change, deadline=call.deadline)

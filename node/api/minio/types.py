@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, closing
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, TypeVar
 
@@ -74,6 +75,18 @@ class MinioAdminRequest:
 
     def get_parameter(self, name: str) -> str:
         return self.query.get(name, ("",))[0]
+
+    @asynccontextmanager
+    async def changing_buckets(self) -> AsyncIterator[None]:
+        """Passes an authorized change through the write gate. Changes of identities have their own check."""
+        gate = self.services.s3.services.write_gate
+        if gate is None:
+            yield
+            return
+        await gate.admit(self.deadline)
+        with closing(gate.open_request()) as change:
+            yield
+            await gate.confirm(change, self.deadline)
 
     def parse_body(self, kind: type[T]) -> T:
         try:

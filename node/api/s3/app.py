@@ -36,6 +36,7 @@ from node.runtime.observe.metrics.requests import RequestMetrics
 from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
 from node.services.identity.service import IdentityService
 from node.services.objects.store import ObjectStore
+from node.services.standby.write_gate import WriteGate
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -192,6 +193,7 @@ def create_app(
     request_bytes: int | None = None,
     query: SharedPortApi | None = None,
     madmin: SharedPortApi | None = None,
+    write_gate: Callable[[], WriteGate | None] = lambda: None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.
 
@@ -205,6 +207,7 @@ def create_app(
     services = S3Services(
         get_store=store,
         get_identity=identity,
+        get_write_gate=write_gate,
         make_authorizer=S3Authorizer,
         forms=SharedLimit("forms", limits.FORM_CONCURRENCY, limits.FORMS_WAITING),
         clock=clock,

@@ -71,7 +71,9 @@ class DryRunStore(ObjectStore):
         self._store = services.store
         super().__init__(**self._store.components_for(ObjectStore))
         self.drafts: dict[str, BucketInfo] = {}
-        self.client = LocalS3Client(replace(services, get_store=lambda: self))
+        self.client = LocalS3Client(
+            replace(services, get_store=lambda: self, get_write_gate=lambda: None)
+        )
 
     def log_access(self, bucket: str, line: object) -> None:
         """Logs nothing, because a draft changes nothing."""

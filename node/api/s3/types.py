@@ -21,6 +21,7 @@ from node.runtime.interfaces import Clock, Rng
 from node.services.identity.callers import AuthenticatedRequest, Caller
 from node.services.identity.service import IdentityService
 from node.services.objects.store import ObjectStore
+from node.services.standby.write_gate import WriteGate
 
 
 class ResourceLevel(StrEnum):
@@ -78,6 +79,7 @@ class S3Services:
 
     get_store: Callable[[], ObjectStore]
     get_identity: Callable[[], IdentityService]
+    get_write_gate: Callable[[], WriteGate | None]  # None if the store can have no standby
     make_authorizer: Callable[[ObjectStore, IdentityService], Authorizer]
     forms: SharedLimit
     clock: Clock
@@ -101,6 +103,10 @@ class S3Services:
     @cached_property
     def identity(self) -> IdentityService:
         return self.get_identity()
+
+    @cached_property
+    def write_gate(self) -> WriteGate | None:
+        return self.get_write_gate()
 
     @cached_property
     def authorizer(self) -> Authorizer:

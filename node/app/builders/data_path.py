@@ -46,6 +46,7 @@ class DataPath:
     cluster: Cluster
     lookup: QuorumLookup
     writer: WriteCoordinator
+    upkeep_writer: WriteCoordinator  # for moves and repairs, which change nothing for clients
     group_committer: GroupCommitter
     sources: ShardStreamFactory
     body_writer: BodyWriter
@@ -135,7 +136,10 @@ def build_data_path(
     )
     # Random, because an incarnation can repeat after the clock is set back.
     attempts = AttemptIdGenerator(cluster.me, int.from_bytes(core.rng.bytes(6), "big"))
-    writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, core.metrics.quorum)
+    writer, upkeep = (
+        WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, core.metrics.quorum)
+        for _ in range(2)
+    )
     body_writer = BodyWriter(cluster, dispatcher, arena, core.cpu, core.rng)
     documents = DocumentStore(cluster, lookup, writer, core.rng)
     region, notify = core.settings.region, siblings.notify_bucket_change
@@ -155,11 +159,12 @@ def build_data_path(
         cluster=cluster,
         lookup=lookup,
         writer=writer,
+        upkeep_writer=upkeep,
         group_committer=GroupCommitter(cluster, lookup, writer),
         sources=sources,
         body_writer=body_writer,
         repairer=repairer,
-        relocator=KeyRelocator(cluster, lookup, writer, body_writer, sources, buckets, reuser),
+        relocator=KeyRelocator(cluster, lookup, upkeep, body_writer, sources, buckets, reuser),
         lister=lister,
         documents=documents,
         buckets=buckets,

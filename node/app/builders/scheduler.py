@@ -52,7 +52,12 @@ def register_range_handlers(
     scheduler: JobScheduler,
 ) -> None:
     """Lets this process run the key ranges of the jobs in node.app.maintenance."""
-    cluster, repairer, writer, buckets = path.cluster, path.repairer, path.writer, path.buckets
+    cluster, repairer, writer, buckets = (
+        path.cluster,
+        path.repairer,
+        path.upkeep_writer,
+        path.buckets,
+    )
     job = scheduler.job("repair")
     pages = QueuePageRepairer(cluster, repairer, writer, buckets, job, core.metrics.repair)
     job.handle_ranges(pages.repair_page)

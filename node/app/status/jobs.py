@@ -20,6 +20,9 @@ def describe_jobs(engine: NodeEngine, reports: Mapping[str, NodeReport]) -> mode
         for run in report.jobs or ():
             runs.setdefault(run.job, []).append(_describe_run(node, run))
     scheduler = engine.scheduler
+    for name in JOB_SPECS:
+        if obstacle := scheduler.find_role_obstacle(name):
+            runs[name] = [models.JobRun(node=engine.cluster.me, blocked=str(obstacle))]
     return models.Jobs(
         jobs=tuple(
             _describe_job(scheduler, spec, runs.get(name, [])) for name, spec in JOB_SPECS.items()

@@ -23,6 +23,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Mapping
+from typing import Protocol
 
 from locks.round import Round, RoundState
 from node.base.errors import (
@@ -77,6 +78,16 @@ _UNNUMBERED = ("multipart/", "part/", records.VERSION_PREFIX)
 RecordFactory = Callable[[bytes, bytes], Record]  # builds the record from (epoch, base)
 
 
+class WriteObserver(Protocol):
+    """Sees the name (bucket, key) of each write, single or in a group."""
+
+    def check_write(self, name: tuple[str, str]) -> None:
+        """Runs first. It refuses the write by raising Unavailable."""
+
+    def note_write(self, name: tuple[str, str]) -> None:
+        """Runs after the commit, and after any failure that may have left one."""
+
+
 class WriteCoordinator:
     """Commits records to a write quorum of drives."""
 
@@ -99,6 +110,7 @@ class WriteCoordinator:
         self._observer = observer
         self.epochs = epochs
         self._backpressure = cluster.backpressure
+        self.write_observer: WriteObserver | None = None  # may be set during a write
 
     async def write(
         self,
@@ -126,6 +138,8 @@ class WriteCoordinator:
         (node.cluster.quorum.fencing). `min_base` applies to a conditional write without `former`.
         """
         key = key or records.catalog_key(*name)
+        if self.write_observer is not None:
+            self.write_observer.check_write(name)
         if view.index not in self._cluster.writable_sets:
             await check_write_quorum(self._cluster, view, (key,), deadline)
         if token or (
@@ -150,7 +164,12 @@ class WriteCoordinator:
             if self._cluster.is_set_responsive(view):
                 # 1. The base can be guessed: lock and commit in one round.
                 attempt = self.new_attempt(view, key, make_record, guess.base, shards, staged)
-                locked = await self._lock_and_commit(attempt, name, deadline)
+                try:
+                    locked = await self._lock_and_commit(attempt, name, deadline)
+                except BaseException:
+                    if self.write_observer is not None:
+                        self.write_observer.note_write(name)
+                    raise
                 attempt = None if locked is None else attempt
             elif not skip_absent:
                 # 2. The base can be guessed, but a node is unresponsive: lock first. Two concurrent writers could
@@ -201,6 +220,8 @@ class WriteCoordinator:
                 attempt = None
             raise LockContended("too many concurrent writes to this key")
         finally:
+            if self.write_observer is not None and attempt is not None:  # earlier ones are dead
+                self.write_observer.note_write(name)
             if not finished:
                 self.epochs.invalidate(view.index, key)
                 self._notify_and_unlock(view, locked, deadline)

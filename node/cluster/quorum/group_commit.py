@@ -18,7 +18,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
+from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost, Unavailable
 from node.base.limits import (
     FINISH_TIMEOUT_S,
     GROUP_DELETE_KEYS,
@@ -70,6 +70,22 @@ class GroupCommitter:
         """Returns for each write its record, ConcurrentWrite if it is permanently dead, or another error."""
         if not writes:
             return []
+        if (observer := self._writer.write_observer) is not None:
+            try:
+                for write in writes:
+                    observer.check_write(write.name)
+            except Unavailable as error:
+                return [error] * len(writes)
+        try:
+            return await self._commit(view, writes, deadline)
+        finally:
+            if (observer := self._writer.write_observer) is not None:
+                for write in writes:
+                    observer.note_write(write.name)
+
+    async def _commit(
+        self, view: SetView, writes: Sequence[PlannedWrite], deadline: float
+    ) -> list[Outcome]:
         attempts = [self._new_attempt(view, write) for write in writes]
         able = self._cluster.reachability(view).slots
         needed = max(attempt.quorum for attempt in attempts)

@@ -87,11 +87,13 @@ class AccessLog:
         self._failure = ""  # of the last flush
         self._missing_bucket, self._dropped_at = "", 0.0
         self._memory = SharedLimit("access log buffers", ACCESS_LOG_WAITING_BYTES)
+        # A standby logs nothing, because the target bucket is a copy of the primary's. Earlier lines wait.
+        self.is_standby: Callable[[], bool] = lambda: False
 
     def record_request(self, info: BucketInfo, format_line: Callable[[BucketInfo], str]) -> None:
         """Buffers a line. `format_line` is called only if the bucket has logging enabled."""
         setting = info.settings.get(TARGET)
-        if not setting:
+        if not setting or self.is_standby():
             return
         data = format_line(info).encode() + b"\n"
         target = _decoder.decode(setting)
@@ -126,6 +128,8 @@ class AccessLog:
     async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
         self._failure = ""
+        if self.is_standby():
+            return
         now = self._clock.monotonic()
         due = [
             (destination, buffer)

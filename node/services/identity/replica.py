@@ -112,6 +112,7 @@ class DirectoryReplica:
         self._highest_seen = highest_seen
         self._log = structlog.get_logger("holdfast.identity")
         self.snapshot: DirectorySnapshot | None = None  # the current snapshot, however old
+        self.on_snapshot: Callable[[], None] = lambda: None
         self._verified = False  # whether the snapshot came from a quorum read
         self._head_version = 0  # of the last head that was read, which may still be loading
         self._local_copy_loaded = asyncio.Event()
@@ -323,6 +324,7 @@ class DirectoryReplica:
 
     def _set_snapshot(self, snapshot: DirectorySnapshot) -> None:
         self.snapshot = snapshot
+        self.on_snapshot()
         self._publish(VERSION_NAME, max(snapshot.version, self._head_version))
         self._metrics.set_identity_version(snapshot.version)
 

@@ -26,6 +26,10 @@ class StandbyLinkStore:
     def is_known(self) -> bool:
         return self._replica.snapshot is not None
 
+    def set_listener(self, listener: Callable[[], None]) -> None:
+        """`listener` runs whenever the cached link may have changed."""
+        self._replica.on_snapshot = listener
+
     async def read(self, *, deadline: float) -> StandbyLink | None:
         return (await self._replica.read_fresh_snapshot(deadline=deadline)).link
 

@@ -129,6 +129,7 @@ _HOUSEKEEPING = (
     Schedule("outbox-overflow", limits.RESYNC_POLL_INTERVAL_S, DAY_S, label="resync"),
     Schedule("shard-pins", limits.SHARD_KEEP_INTERVAL_S, 10.0, label="readings"),
     Schedule("access-log", 10.0, 60.0, label="access_log"),
+    Schedule("change-log", 1.0, 2 * limits.EVENTS_WRITE_S, waits_for_drives=True),
     Schedule("key-usage", limits.KEY_USE_STORE_INTERVAL_S, 10.0, label="key_uses"),
 )
 

@@ -43,7 +43,7 @@ class JobHandle:
 
     @property
     def paused(self) -> bool:
-        """Whether an operator has paused the job. Loops check this between steps."""
+        """Whether an operator has paused the job, or it waits for a promotion. Loops check this between steps."""
         return self._is_paused()
 
     @property

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 
 import msgspec
 
+from node.base.model.operation_pairs import Obstacle, State, find_obstacle
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
@@ -42,12 +44,13 @@ class JobScheduler:
         self.executor = RangeExecutor(log)
         self.dispatcher = RangeDispatcher(cluster, self.executor, rng)
         self.main_process_state: SchedulerState | None = None  # set in workers
+        self.is_standby: Callable[[], bool] = lambda: False
         self._redundancy: list[tuple[int, int]] = []  # (spare shards, parity) of each set
         self._is_rebuild_needed_for_writes = False
         admission = StepAdmission(cluster.clock, self.get_load, self.get_share)
         self._jobs = {
             name: JobHandle(
-                spec, cluster.clock, admission, self.dispatcher, partial(self.is_paused, name)
+                spec, cluster.clock, admission, self.dispatcher, partial(self._must_stop, name)
             )
             for name, spec in JOB_SPECS.items()
         }
@@ -64,6 +67,17 @@ class JobScheduler:
             return False  # resuming is a write too, so the pause could never end
         state = self.main_process_state
         return self.controls.is_paused(job) if state is None else job in state.paused
+
+    def find_role_obstacle(self, job: str) -> Obstacle | None:
+        """Returns why the job waits until this store is a primary, or None."""
+        return (
+            find_obstacle(JOB_SPECS[job].operations[0], State.STANDBY)
+            if self.is_standby()
+            else None
+        )
+
+    def _must_stop(self, job: str) -> bool:
+        return self.is_paused(job) or self.find_role_obstacle(job) is not None
 
     def get_share(self, job: str) -> int:
         """Returns the share in effect, which for repair jobs depends on the set with the least redundancy."""
@@ -95,7 +109,9 @@ class JobScheduler:
         """Samples the state of each job for the metrics, and for `blocked`. Call it periodically."""
         metrics.set_client_load(self.get_load())
         for name, job in self._jobs.items():
-            runs, is_paused = job.build_reports(), job.paused
+            if self.find_role_obstacle(name):
+                job.untrack_all()
+            runs, is_paused = job.build_reports(), self.is_paused(name)
             self.blocked.record(job.spec, () if is_paused else runs)
             metrics.set_job_state(
                 name,

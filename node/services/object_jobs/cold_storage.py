@@ -13,7 +13,7 @@ later. If in doubt, it keeps both. It also keeps an object that may still be upl
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
@@ -162,7 +162,13 @@ class ColdStorageJob:
         self.target_recovered_s = 0.0  # wall clock
         # Not in a copy of the store. Its original needs the same objects, and would never delete new ones.
         self.may_change_targets = True
+        # Nor at a former primary. An object that it no longer refers to may be the only copy of an unsent write.
+        self.is_standby: Callable[[], bool] = lambda: False
         self.status = ColdStorageStatus()
+
+    @property
+    def _owns_targets(self) -> bool:
+        return self.may_change_targets and not self.is_standby()
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + COLD_DEADLINE_S
@@ -177,7 +183,7 @@ class ColdStorageJob:
             raise TargetFailed(
                 f"the storage class {storage_class} is not in HOLDFAST_STORAGE_CLASSES of this node"
             )
-        if not (self.may_change_targets and self._cluster.supports_feature_level(COLD)):
+        if not (self._owns_targets and self._cluster.supports_feature_level(COLD)):
             return False
         failures = self._failures.setdefault(target, _UploadBackoff())
         if self._clock.monotonic() < failures.pause_until:
@@ -256,7 +262,7 @@ class ColdStorageJob:
         problem = await self._probe_remote_targets(set(self._classes.values()))
         try:
             await self._sweep_unreferenced_objects(self._clock.monotonic() + COLD_RUN_S)
-            if self.may_change_targets:
+            if self._owns_targets:
                 await self._upload_large_objects()
         except HoldfastError as error:
             problem = problem or str(error)
@@ -370,7 +376,7 @@ class ColdStorageJob:
                     await self._expire_or_complete_restore(link, location, record)
                 elif cold_storage.restore_expiry(record) is not None:
                     self._start_large_restore_task(link, name)
-            elif self.may_change_targets and await self._is_abandoned(name, link):
+            elif self._owns_targets and await self._is_abandoned(name, link):
                 await self._invalidate_stale_references(link, name)
                 with self._unless_hung(link.target):
                     await self._deleter.delete(name, link)

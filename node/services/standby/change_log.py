@@ -19,17 +19,21 @@ import msgspec
 from node.base.errors import DeadlineExceeded, HoldfastError, Unavailable
 from node.base.limits import EVENTS_DOCUMENT_BYTES, EVENTS_WRITE_S, MIB
 from node.base.model.notifications import NotificationEvent
-from node.base.model.standby import UNSENT_BUCKET, Change, Role
+from node.base.model.standby import ALL_VERSIONS, UNSENT_BUCKET, Change, Role
+from node.base.model.versions import VERSION_PREFIX, is_holdfast_version_id
+from node.base.protocol.bucket_labels import DOCUMENT_PREFIX
 from node.base.protocol.epoch import epoch_number
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.runtime.interfaces import Clock, Rng
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentCorrupt, DocumentStore
 from node.services.events.event_outbox import EventOutbox, decode_events, encode_events
+from node.services.objects.version_names import parse_noncurrent_record_name
 from node.services.standby.interfaces import LinkStore
 
 CHANGES = "standby/changes/"
 OVERFLOW = "standby/overflow/"
+_LOCKS = "lock/"  # see node.services.objects.object_lock
 MAX_QUEUED_CHANGES = 20_000  # in the memory of a process
 FULL_RETRY_S = 1.0  # finding that the log is full takes several rounds
 PAGE_BYTES = 2 * MIB
@@ -51,6 +55,22 @@ class LogPage(msgspec.Struct, frozen=True, kw_only=True):
     is_complete: bool  # no changed document was left out
     overflowed: dict[str, int]  # the version of each bucket's marker
     has_more_overflowed: bool = False
+
+
+def identify_change(name: tuple[str, str]) -> Change | None:
+    """Returns what a write of the record (bucket, key) changes, or None if a standby does not follow that."""
+    bucket, key = name
+    if bucket != SYSTEM_BUCKET:
+        return Change(bucket, key)
+    if key.startswith(VERSION_PREFIX):
+        return Change(*parse_noncurrent_record_name(key))
+    if key.startswith(_LOCKS):
+        path, _, version = key.removeprefix(_LOCKS).rpartition("\0")
+        bucket, _, key = path.partition("/")
+        return Change(bucket, key, version if is_holdfast_version_id(version) else ALL_VERSIONS)
+    if key.startswith(DOCUMENT_PREFIX):
+        return Change(key.removeprefix(DOCUMENT_PREFIX))
+    return None
 
 
 class ChangeLog:

@@ -12,6 +12,7 @@ from fastapi import APIRouter, Request
 
 from node.api.admin import models, replication_rules
 from node.api.admin.access_control import AccessControl
+from node.api.admin.gated_changes import admit_change
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.s3.authorization.replication_role import get_role_id
 from node.api.s3.handlers.replication import authorize_pass_role
@@ -114,6 +115,7 @@ def add_replication_setup_routes(
         info = await source.authorize_new_rules()
         if info.settings.get(VERSIONING) != ENABLED:
             await source.authorize("PutBucketVersioning")
+        await admit_change(request, services)  # before it changes the remote bucket
         check_bucket_name(remote_bucket := wanted.remote_bucket or bucket)
         destination = f"{wanted.target.partition('/')[0]}/{remote_bucket}"
         setup = await services.admin.replication_targets.prepare_destination(

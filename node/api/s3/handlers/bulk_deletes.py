@@ -7,6 +7,7 @@ from node.api.s3 import errors
 from node.api.s3.authorization.effect_keys import spell_etag, with_effect
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.steps.events import queue_removal_events
+from node.api.s3.handlers.steps.gated_changes import admit_change, note_deleted_keys
 from node.api.s3.key_spellings import find_meant_key
 from node.api.s3.messages import xml_bodies
 from node.api.s3.response_fields import parse_version_id
@@ -32,9 +33,12 @@ async def delete_objects(request: Request) -> Reply:
             allowed[number] = await _authorize_deletion(request, entry)
         except (AuthError, HoldfastError) as error:
             outcomes[number] = error
+    if allowed:
+        await admit_change(request)
     gone = await request.store.delete_batch(
         request.bucket, tuple(allowed.values()), deadline=request.deadline
     )
+    note_deleted_keys(request, ((one.key, one.version) for one in allowed.values()))
     outcomes |= zip(allowed, gone, strict=True)
     events = {}
     for number, outcome in outcomes.items():

@@ -20,6 +20,7 @@ from node.api.s3.authorization.reauthorization import check_upload
 from node.api.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
 from node.api.s3.handlers.objects import parse_new_object_attributes
 from node.api.s3.handlers.steps.events import queue_event_notification
+from node.api.s3.handlers.steps.gated_changes import admit_change
 from node.api.s3.key_spellings import resolve_key
 from node.api.s3.messages import encryption, header_support, xml_schema
 from node.api.s3.messages import headers as wire
@@ -64,6 +65,7 @@ async def post_object(request: Request) -> Reply:
     form = FormParser(body, request.headers.get("content-type", ""))
     fields = await form.read_fields()
     policy = await _authorize_form(request, form, fields)
+    await admit_change(request)
     new = await parse_new_object_attributes(request)
     async with while_authorized(request.services.clock, partial(check_upload, request)):
         record = await _store_uploaded_file(request, form, policy, new)

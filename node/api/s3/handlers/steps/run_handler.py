@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from node.api.s3.authorization.condition_keys import set_condition_keys
+from node.api.s3.handlers.steps.gated_changes import READ_METHODS, run_change
 from node.api.s3.handlers.steps.object_records import require_list_permission
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
@@ -30,7 +31,9 @@ async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T
     """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
     assert request.operation is not None
     try:
-        return await handler(request)
+        if request.method in READ_METHODS or (gate := request.services.write_gate) is None:
+            return await handler(request)
+        return await run_change(request, handler, gate)
     except (NoSuchKey, NoSuchVersion):
         if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
             await require_list_permission(request)
