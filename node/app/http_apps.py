@@ -16,6 +16,7 @@ from node.api.iam.local_client import LocalIamClient
 from node.api.minio.bucket_metrics import BucketSeries
 from node.api.minio.dispatch import MinioAdminDispatcher
 from node.api.s3.app import S3App, SharedPortApi, create_app
+from node.api.s3.link_route import LinkRoute
 from node.app.admin.local_admin import LocalAdmin
 from node.app.core import NodeNotReady, ProcessCore
 from node.app.engine import NodeEngine
@@ -85,6 +86,7 @@ class HttpApps:
         )
         self._minio_admin = LazyConsole(self._build_minio_admin, core.cpu)
         self.s3 = build_s3_app(core, self._require_engine, iam, self._minio_admin, node.health)
+        self.s3.standby_link = LinkRoute(lambda: self._require_engine().standby.endpoint)
         self.s3.render_bucket_series = BucketSeries(
             lambda: node.require_engine().migration.store,
             self._get_identity,

@@ -19,6 +19,7 @@ from functools import partial
 
 from node.api.iam.api import IamApi
 from node.api.peer.storage_handlers import StorageHandlers
+from node.api.s3 import link_route
 from node.app.audit import wrap_with_audit
 from node.app.core import NodeNotReady, ProcessCore
 from node.app.engine import NodeEngine
@@ -448,6 +449,8 @@ class Worker:
         minio_admin = RequestRelay(self.call_main_process, max_bytes=ARCHIVE_BYTES)
         health = RequestRelay(self.call_main_process)
         s3 = build_s3_app(self.core, self.require_engine, iam, minio_admin, health)
+        size = link_route.MAX_BODY_BYTES
+        s3.standby_link = RequestRelay(self.call_main_process, max_bytes=size, small_bytes=size)
         audit = self._audit if self.core.settings.audit else None
         return LeasedApp(wrap_with_audit(s3, audit, self.core), self._lease)
 

@@ -17,6 +17,7 @@ from starlette.routing import Route
 from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
 from node.api.s3.authorization.authorizer import S3Authorizer
+from node.api.s3.link_route import RAW_PATH, is_link_request
 from node.api.s3.local_client import LocalS3Client
 from node.api.s3.metrics_paths import BUCKET_PREFIX, METRICS_PATHS, select_bucket_series
 from node.api.s3.operations.table import CONTROL, OPERATIONS, PAGES, timeout_policy_names
@@ -82,6 +83,7 @@ class S3App(FastAPI):
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
         self.query, self.madmin = query, madmin
+        self.standby_link: App | None = None  # serves the calls of a primary or standby
         self._metrics = metrics
         # Takes a request and the result of `select_bucket_series`. Only the main process has it.
         self.render_bucket_series: Callable[[Scope, int, str], Awaitable[bytes]] | None = None
@@ -128,6 +130,8 @@ class S3App(FastAPI):
             for api in (self.query, self.madmin):
                 if api and api.handles(scope) and not self._is_virtual_hosted(scope):
                     return api
+        elif scope["raw_path"] == RAW_PATH and self.standby_link and is_link_request(scope):
+            return self.standby_link
         return self.pipeline
 
     async def _serve_metrics(self, request: Request) -> Response:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import ipaddress
 import socket
-import struct
 
 from node.base.config.options import (
     LOOPBACK_BY_WILDCARD,
@@ -15,10 +13,8 @@ from node.base.config.options import (
 from node.base.config.parsers import is_domain_name
 from node.base.config.settings import Settings
 from node.base.config.volumes import LOCAL_HOST, format_host_port
+from node.runtime.network.own_address import choose_certified_name, find_default_interface_address
 from node.runtime.network.tls import CertificateStore
-from node.runtime.system.file_systems import read_table
-
-_SIOCGIFADDR = 0x8915
 
 
 def choose_peer_address(given: str, settings: Settings, peer_tls: CertificateStore | None) -> str:
@@ -28,41 +24,11 @@ def choose_peer_address(given: str, settings: Settings, peer_tls: CertificateSto
         if not port:  # it is not configured
             host, port = settings.s3_listen[0], settings.s3_listen[1] + 2
         if host in LOOPBACK_BY_WILDCARD:
-            host = _find_default_interface_address() or socket.gethostname()
-        given = format_host_port(_choose_certified_name(host, peer_tls) if peer_tls else host, port)
+            host = find_default_interface_address() or socket.gethostname()
+        given = format_host_port(choose_certified_name(host, peer_tls) if peer_tls else host, port)
     with contextlib.suppress(ValueError):
         host, port = parse_listen_address(given.lower())
         is_valid = is_domain_name(host) or ipaddress.ip_address(host)
         if is_valid and host not in (*LOOPBACK_BY_WILDCARD, LOCAL_HOST):
             return format_host_port(host, port)
     raise ValueError(f"{given!r} is not an address that other nodes can use, such as node1:9002")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
-
-
-def _find_default_interface_address() -> str:
-    for row in read_table("/proc/net/route"):
-        if row[1:2] == ["00000000"]:
-            with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as handle:
-                found = fcntl.ioctl(handle, _SIOCGIFADDR, struct.pack("40s", row[0].encode()))
-                return socket.inet_ntoa(found[20:24])
-    return ""
-
-
-def _choose_certified_name(host: str, certificates: CertificateStore) -> str:
-    """Peers verify the address against the certificate, which may list the names of all nodes."""
-    from cryptography import x509  # imported late: nodes without TLS start faster
-
-    extensions = x509.load_pem_x509_certificate(certificates.bundle.certificate).extensions
-    lists = (e.value for e in extensions if isinstance(e.value, x509.SubjectAlternativeName))
-    names = [str(name.value) for each in lists for name in each]
-    if host in names:
-        return host
-    names = [name for name in names if is_domain_name(name) and not _is_loopback(name)]
-    own = [name for name in names if name.split(".")[0] == socket.gethostname().split(".")[0]]
-    return next(iter(own or names), host)

@@ -40,10 +40,13 @@ class RequestRelay:
         request: Callable[[int, bytes], asyncio.Future[bytes]],
         takes: Callable[[Scope], bool] = lambda _scope: True,
         max_bytes: int = 0,
+        small_bytes: int = QUERY_BODY_BYTES,
     ) -> None:
+        """Bodies above `small_bytes` are relayed one at a time."""
         self.handles = takes
         self._request = request
         self._max_bytes = max_bytes
+        self._small_bytes = small_bytes
         self._bulkhead = Bulkhead(
             "requests relayed to the main process", FORM_CONCURRENCY, FORMS_WAITING
         )
@@ -55,7 +58,7 @@ class RequestRelay:
         if not self._max_bytes:
             await _send_response(await self._forward_request(scope, b"", ""), send)
             return
-        is_large = self._max_body_bytes(scope) > QUERY_BODY_BYTES
+        is_large = self._max_body_bytes(scope) > self._small_bytes
         bulkhead = self._large if is_large else self._bulkhead
         small = None if is_large else await self._bodies.read(receive, self._max_bytes)
         try:

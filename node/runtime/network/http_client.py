@@ -55,13 +55,13 @@ class HttpClient:
         """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
 
         Errors from `body` propagate. The faster client takes a PUT or DELETE, which must have a content-length if it
-        has a body, and a GET or HEAD with `accept-encoding: identity`.
+        has a body, and a GET, HEAD or such a POST with `accept-encoding: identity`.
         """
         is_download = headers.get("accept-encoding") == "identity"
         try:
             if self._fast and is_download and method in ("GET", "HEAD"):
                 return HttpResponse(*await self._fast.send(method, url, headers, max_bytes))
-            if self._fast and method in ("PUT", "DELETE"):
+            if self._fast and (method in ("PUT", "DELETE") or (is_download and method == "POST")):
                 headers = {**_UPLOAD_HEADERS, **headers}
                 return HttpResponse(*await self._fast.upload(method, url, headers, body, max_bytes))
         except OSError as error:

@@ -223,5 +223,5 @@ def test_unusable_address_is_refused(given):
 
 def test_default_address_is_that_of_the_default_route(monkeypatch):
     routes = [["Iface", "Destination"], ["other", "000011AC"], ["lo", "00000000"]]
-    monkeypatch.setattr("node.app.joining.addresses.read_table", lambda _: routes)
+    monkeypatch.setattr("node.runtime.network.own_address.read_table", lambda _: routes)
     assert choose_peer_address("", serve("first").settings, None) == "127.0.0.1:9002"
