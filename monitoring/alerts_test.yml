@@ -1390,6 +1390,17 @@ tests:
         exp_samples:
           - {labels: '{}', value: 1}
 
+  - name: "ActionRequired fires: as critical for a standby that has stopped following"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_problem{instance="node1:9000",job="holdfast",code="StandbyStopped",subject="",severity="critical",needs_action="true",notify="true"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="ActionRequired",alertstate="firing",code="StandbyStopped",severity="critical"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
   - name: "ActionRequired does not fire: for a problem that has just begun"
     interval: 15s
     input_series:

@@ -133,6 +133,7 @@ class Node:
         self.alerts = AlertMonitor(settings.node, core.metrics, core.clock)
         self.notifier = AlertNotifier(core, self.alerts, self._get_waiting_reason)
         self.status_exchange: StatusExchange = StatusExchange(self)
+        core.metrics.standby.get_status = self.status_exchange.get_standby_status
         self.local_admin: LocalAdmin = LocalAdmin(self, self.status_exchange.local)
         self.event_feed = feed = EventFeed(self._announce_event_filters)
         self._listeners = EventListeners(

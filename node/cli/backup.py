@@ -61,7 +61,7 @@ def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = N
     _warn_of_buckets_without_copy(
         backup,
         "the file has no objects, and these buckets have no complete copy elsewhere",
-        "To copy them, run `holdfast replication add BUCKET... --to TARGET`.",
+        "To copy them, run `holdfast replication add BUCKET... --to TARGET`, or set up a standby.",
     )
 
 
@@ -121,6 +121,7 @@ def _fetch_backup(api: AdminApi) -> Backup:
         remote_claims=[each for page in bucket_pages for each in page.remote_claims],
         node_settings=pages[0].node_settings,
         own_targets=pages[0].own_targets,
+        has_standby=pages[0].has_standby,
     )
 
 

@@ -302,6 +302,39 @@ class RequiredAction(Struct, frozen=True, kw_only=True):
     remedy: str = ""
 
 
+class StandbyVerification(Struct, frozen=True, kw_only=True):
+    started_s: float
+    finished_s: float
+    keys: int
+    corrected: int
+
+
+class Standby(Struct, frozen=True, kw_only=True):
+    now_s: float
+    role: str | None = None
+    term: int = 0
+    since_s: float = 0.0
+    peer_urls: tuple[str, ...] = ()
+    invitation_expires_s: float = 0.0
+    contact_s: float = 0.0
+    contact_error: str = ""
+    complete_until_s: float = 0.0
+    lag_s: float | None = None
+    waiting_changes: int = 0
+    comparing_buckets: int = 0
+    compared_keys: int = 0
+    verification: StandbyVerification | None = None
+    error: str = ""
+    stopped: bool = False
+    not_covered: tuple[str, ...] = ()
+    retained: int = 0
+    unsent: int = 0
+    own_unsent: int = 0
+    summary: str = ""
+    details: tuple[tuple[str, str], ...] = ()
+    actions: tuple[str, ...] = ()
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     cluster_id: str
     node: str
@@ -323,6 +356,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     unreadable: int = 0
     problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] | None = None
+    standby: Standby | None = None
 
 
 class CreatedAccount(Struct, frozen=True, kw_only=True):
@@ -635,39 +669,6 @@ class PolicyAudit(Struct, frozen=True, kw_only=True):
     policies: int
     statements: tuple[AuditedStatement, ...]
     next_after: str | None
-
-
-class StandbyVerification(Struct, frozen=True, kw_only=True):
-    started_s: float
-    finished_s: float
-    keys: int
-    corrected: int
-
-
-class Standby(Struct, frozen=True, kw_only=True):
-    now_s: float
-    role: str | None = None
-    term: int = 0
-    since_s: float = 0.0
-    peer_urls: tuple[str, ...] = ()
-    invitation_expires_s: float = 0.0
-    contact_s: float = 0.0
-    contact_error: str = ""
-    complete_until_s: float = 0.0
-    lag_s: float | None = None
-    waiting_changes: int = 0
-    comparing_buckets: int = 0
-    compared_keys: int = 0
-    verification: StandbyVerification | None = None
-    error: str = ""
-    stopped: bool = False
-    not_covered: tuple[str, ...] = ()
-    retained: int = 0
-    unsent: int = 0
-    own_unsent: int = 0
-    summary: str = ""
-    details: tuple[tuple[str, str], ...] = ()
-    actions: tuple[str, ...] = ()
 
 
 class PromotionPlan(Struct, frozen=True, kw_only=True):

@@ -47,6 +47,9 @@ def print_status(status: responses.ClusterStatus, console: Console) -> None:
         for line in (*layout.pending, *problems, *layout.notes, *layout.advice):
             console.print(f"layout: {line}")
     _print_lifecycle_progress(status.lifecycle, console)
+    if link := status.standby:
+        lag = "" if link.lag_s is None else f" The lag is {format_duration(link.lag_s)}."
+        console.print(f"standby: {link.summary}{lag}")
     if status.upgrade.finalized is not None:
         for line in format_upgrade_status(status.upgrade):
             console.print(line)
@@ -129,7 +132,9 @@ def _print_lifecycle_progress(lifecycle: responses.LifecycleStatus, console: Con
 
 
 def _print_summary(status: responses.ClusterStatus, console: Console) -> None:
-    if status.write_ready:
+    if status.write_ready and status.standby and status.standby.role == "standby":
+        state = "ready for reads, as a standby"
+    elif status.write_ready:
         state = "ready for reads and writes"
     elif status.capacity and status.capacity.full:
         state = "full, uploads are rejected"

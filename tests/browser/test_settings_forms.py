@@ -312,6 +312,25 @@ def test_the_rule_of_replication_add_opens_in_the_form(console: Page, api: Api) 
     expect(card.get_by_label("Objects with SSE-KMS")).to_have_value("Enabled")
 
 
+@pytest.mark.parametrize(
+    ("parent", "option"),
+    [("Rule", "DeleteReplication"), ("SourceSelectionCriteria", "ReplicaModifications")],
+)
+def test_a_rule_with_an_option_that_the_form_lacks_opens_as_xml(
+    console: Page, api: Api, parent: str, option: str
+) -> None:
+    api.put("bucket_versioning", CASES["Versioning"].stored)
+    end, extra = f"</{parent}>", f"<{option}><Status>Enabled</Status></{option}>"
+    document = with_rule_for({}, "backup/photos").decode().replace(end, extra + end)
+    console.goto("/buckets")
+    token = {"x-csrf-token": console.locator("meta[name=csrf]").get_attribute("content") or ""}
+    path = f"/api/buckets/{BUCKET}/operations/PutBucketReplication"
+    assert console.request.post(path, data=document, headers=token).ok
+    card = card_of(console, "Replication rules", "copies")
+    expect(card.locator("textarea")).to_have_value(re.compile(option))
+    expect(card.get_by_label("Remote target")).to_have_count(0)
+
+
 def test_a_change_by_someone_else_is_not_overwritten(console: Page, api: Api) -> None:
     card = card_of(console, "Block Public Access", "access")
     enter(card, "Block public access granted through new ACLs", "true")

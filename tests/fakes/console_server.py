@@ -171,7 +171,7 @@ class FakeClusterView:
     def cluster_status(self) -> models.ClusterStatus:
         if self.failure is not None:
             raise self.failure
-        return with_problems(self.facts)
+        return with_problems(self.facts.model_copy(update={"standby": self.standby_status()}))
 
     async def refresh_usage(self) -> None:
         pass
@@ -235,6 +235,9 @@ class FakeClusterView:
     ) -> models.ClockStatus:
         self.asked.append(("confirm clock", wanted))
         return await self.read_clock(deadline=deadline)
+
+    def standby_status(self) -> models.Standby | None:
+        return describe_standby(self.link) if self.link.role else None
 
     async def read_standby(self, *, deadline: float) -> models.Standby:
         return describe_standby(self.link)

@@ -178,6 +178,9 @@ class ClusterView(Protocol):
 
     def repair_status(self) -> RepairStatus: ...
 
+    def standby_status(self) -> Standby | None:
+        """Returns None if the store has no link."""
+
     def list_pools(self) -> Pools: ...
 
     def upgrade_status(self) -> Upgrade: ...

@@ -20,6 +20,7 @@ from node.api.admin.session import LoginThrottle
 from node.api.iam.local_client import LocalIamClient
 from node.api.s3.local_client import LocalS3Client
 from node.base.config.settings import Settings
+from node.base.model.copy_coverage import OtherStores
 from node.runtime.interfaces import Clock, Rng
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
@@ -57,6 +58,11 @@ class RouteServices:
     @property
     def migrations(self) -> MigrationControl:
         return self.get_migrations()
+
+    def describe_other_stores(self) -> OtherStores:
+        link = self.view.standby_status()
+        has_standby = link is not None and link.lag_s is not None and not link.stopped
+        return OtherStores(self.admin.replication_targets.list_own_targets(), has_standby)
 
 
 def get_request_deadline(request: Request) -> float:

@@ -45,7 +45,9 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
     elif status.unreadable:
         level, headline = Severity.BAD, "Damaged: some objects cannot be read"
     elif any(each.needs_action or each.severity != "info" for each in status.problems):
-        level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
+        is_standby = status.standby is not None and status.standby.role == "standby"
+        served = "reads" if is_standby else "reads and writes"
+        level, headline = Severity.DEGRADED, f"Degraded: {served} are available"
     elif _list_evicted(status):
         level, headline = Severity.GOOD, "Healthy: redundancy is restored"
     else:

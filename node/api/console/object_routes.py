@@ -72,8 +72,8 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         info = await data.head_bucket(request.scope, requester.caller, bucket, deadline=deadline)
         if usage:
             return (await describe_buckets_with_usage(services, [info], deadline))[0]
-        own_targets = services.admin.replication_targets.list_own_targets()
-        return await describe_bucket(services, info, None, own_targets, deadline)
+        others = services.describe_other_stores()
+        return await describe_bucket(services, info, None, others, deadline)
 
     @router.post("/buckets/{bucket}/check-master-key", status_code=204)
     async def check_master_key(request: Request, bucket: str, key: Key) -> None:

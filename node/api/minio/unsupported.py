@@ -19,7 +19,11 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
     ),
     (("import-bucket-metadata",), "use `holdfast bucket import ARCHIVE`"),
     (
-        ("site-replication", "remote-target", "replication", "bandwidth"),
+        ("site-replication",),
+        "use `holdfast standby`; `holdfast standby invite` sets up a second site",
+    ),
+    (
+        ("remote-target", "replication", "bandwidth"),
         "name the other site in HOLDFAST_REPLICATION_TARGETS, and run "
         "`holdfast replication add BUCKET... --to TARGET`",
     ),

@@ -24,6 +24,7 @@ from node.app.status.problems.hardware import list_hardware_problems
 from node.app.status.problems.settings import list_setting_problems
 from node.app.status.reports import NodeReport
 from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
+from node.app.status.standby import describe_standby
 from node.app.status.uploads import IncompleteUploads
 from node.base.config.feature_levels import OLDEST
 from node.base.model.buckets import BucketUsage
@@ -127,7 +128,12 @@ class ClusterStatusReporter:
             repair=self._describe_repair(by_node),
             lifecycle=repair_status.describe_lifecycle(online),
             holds=_summarize_usage(engine.usages.total, uploads) if engine is not None else None,
+            standby=self.standby_status(),
         )
+
+    def standby_status(self) -> models.Standby | None:
+        found = self._exchange.get_standby_status()
+        return describe_standby(found) if found else None
 
     def repair_status(self) -> models.RepairStatus:
         """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""

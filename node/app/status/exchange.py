@@ -24,6 +24,7 @@ from node.base.limits import (
     STATUS_REPORT_IDLE_INTERVAL_S,
     STATUS_REPORT_INTERVAL_S,
 )
+from node.base.model.standby import StandbyStatus
 from node.cluster.layout.assessment import Facts
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
@@ -140,6 +141,26 @@ class StatusExchange:
         alive = self._core.membership.online_peers()
         cached = {peer: reported for peer, (_, reported) in self.cached.items() if peer in alive}
         return {self._core.settings.node: self.local.build_report(), **cached}
+
+    def get_standby_status(self) -> StandbyStatus | None:
+        """Returns what the leader last reported of the link, or only the role if that report is outdated."""
+        engine = self._node.engine
+        link = engine.identity.standby_link.get_cached() if engine else None
+        if link is None or not link.peer_id:
+            return None
+        reported = (report.standby for _, report in self.cached.values())
+        matching = [
+            each
+            for each in (self.local.get_standby_status(), *reported)
+            if each and (each.role, each.term, each.since_s) == (link.role, link.term, link.since_s)
+        ]
+        return max(matching, key=lambda each: each.now_s, default=None) or StandbyStatus(
+            now_s=self._core.clock.now(),
+            role=link.role,
+            term=link.term,
+            since_s=self._core.clock.now(),
+            peer_urls=link.peer_urls,
+        )
 
     def median_peer_wall_clock(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""

@@ -59,6 +59,7 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         identity_ready=engine.identity.ready,
         not_ready_reason=not_ready,
         refused_peers=too_old,
+        is_standby=engine.write_gate.is_standby,
     )
 
 

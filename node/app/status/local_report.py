@@ -17,6 +17,7 @@ from node.app.status.reports import (
     RedundancyScanReport,
     SlotReport,
 )
+from node.base.model.standby import StandbyStatus
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
@@ -151,7 +152,11 @@ class LocalReporter:
             fewest_shards=maintenance.repairs.count_fewest_shards(),
             oldest_repairable_s=status.oldest_repairable_s,
             closing_paths=self._list_closing_paths(),
+            standby=self.get_standby_status(),
         )
+
+    def get_standby_status(self) -> StandbyStatus | None:
+        return None  # WIRE
 
     def _list_closing_paths(self) -> tuple[str, ...]:
         clients, bootstrap = self._core.drive_clients, self._node.formation.bootstrap

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from node.base.model.standby import StandbyStatus
 from node.runtime.observe.alerts import Alert
 from node.runtime.observe.problems import Problem
 from node.runtime.system.drive_locations import DriveLocation
@@ -127,6 +128,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     problems: tuple[Problem, ...] | None = None
     settings: dict[str, bytes] = {}  # digests of those that must be equal; also only for peers
     originals_problem: str = ""  # why the objects that only MinIO's files have are degraded
+    standby: StandbyStatus | None = None  # only from the leader
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 
 from node.base.config.settings import Settings
@@ -31,8 +32,19 @@ class CopyGap(StrEnum):
     PARTIAL = "partial"
 
 
-def find_copy_gap(settings: Mapping[str, str], own_targets: Collection[str]) -> CopyGap | None:
-    """Returns None if a rule sends the whole bucket elsewhere. `own_targets` lead back to this store."""
+@dataclass(frozen=True, slots=True)
+class OtherStores:
+    """What decides, beside a bucket's rules, whether it has a copy."""
+
+    own_targets: Collection[str] = ()  # they lead back to this store
+    has_standby: bool = False  # its first copy is complete, and it has not stopped following
+
+
+def find_copy_gap(settings: Mapping[str, str], others: OtherStores) -> CopyGap | None:
+    """Returns None if a standby or a rule copies the whole bucket."""
+    if others.has_standby:
+        return None
+    own_targets = others.own_targets
     rules = get_enabled_rules(settings)
     elsewhere = [rule for rule in rules if rule.destination.partition("/")[0] not in own_targets]
     if not elsewhere:

@@ -7,6 +7,9 @@ and reads of data k. Locks need more than half of the nodes.
 
 Only `check_cluster_accepts_uploads` fails when drives are full. Load balancers and restarts depend on the other checks,
 and a full cluster must stay reachable for the deletes that free it.
+
+On a standby, only the checks of the whole cluster's writes fail, so that a load balancer can choose between two stores.
+Start-up scripts and rolling restarts wait for the node's checks, which must therefore pass there too.
 """
 
 from __future__ import annotations
@@ -62,6 +65,7 @@ class ClusterSnapshot:
     not_ready_reason: str = ""
     refused_peers: tuple[str, ...] = ()  # why running peers are not `alive`
     full_sets: tuple[int, ...] = ()
+    is_standby: bool = False
     # The (read, write) tolerances by set that missing shards and full drives leave.
     tolerance_limits: Mapping[int, tuple[int, int]] = field(default_factory=dict)
 
@@ -148,12 +152,14 @@ class HealthChecks:
         snapshot = self._snapshot()
         offline_nodes = (snapshot.me,) if maintenance else ()
         reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, offline_nodes)
+        reasons += [] if maintenance else _role_problems(snapshot)
         return _build_result("healthy", snapshot, reasons, offline_nodes)
 
     def check_cluster_accepts_uploads(self) -> HealthResult:
         snapshot = self._snapshot()
         reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, ())
         reasons += [f"set {index} is full" for index in snapshot.full_sets]
+        reasons += _role_problems(snapshot)
         return _build_result("healthy", snapshot, reasons)
 
     def check_cluster_read_quorum(self) -> HealthResult:
@@ -168,6 +174,10 @@ def _bootstrap_problems(snapshot: ClusterSnapshot) -> list[str]:
     return (
         [] if snapshot.sets else [snapshot.not_ready_reason or "the cluster is not initialized yet"]
     )
+
+
+def _role_problems(snapshot: ClusterSnapshot) -> list[str]:
+    return ["this store is a standby, which serves only reads"] if snapshot.is_standby else []
 
 
 def _local_readiness_problems(snapshot: ClusterSnapshot) -> list[str]:

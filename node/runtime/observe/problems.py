@@ -72,8 +72,8 @@ CODES = {
     ),
     "StandbyLinkDown": Definition(
         "warning",
-        "start the other store or repair the network; if its address has changed, run `holdfast standby address URL`. "
-        "If the primary is lost, run `holdfast standby promote` on the standby",
+        "start the standby or repair the network. If the standby is lost, run `holdfast standby remove` and set up "
+        "a new one; if it has a new address, `holdfast standby address URL`",
     ),
     "StandbyLagging": Definition("warning", "see `holdfast standby`, and `holdfast status` on both stores"),
     "StandbyUnverified": Definition("warning", "run `holdfast standby verify`"),

@@ -43,6 +43,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     node_settings: list[str] = []  # see `describe_node_settings`
     # The remote targets that lead back to this store. Added within format 2, because only a warning depends on them.
     own_targets: list[str] = []
+    has_standby: bool = False  # likewise
     next_cursor: str = ""  # of a page that is not the last
 
 

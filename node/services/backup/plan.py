@@ -11,7 +11,7 @@ import msgspec
 from iam.backup_records import IdentityRecord, is_restored, list_access_key_ids, sort_records
 from node.base.limits import KIB
 from node.base.model.buckets import MIGRATION, RESTORING
-from node.base.model.copy_coverage import CopyGap, find_copy_gap
+from node.base.model.copy_coverage import CopyGap, OtherStores, find_copy_gap
 from node.base.model.remote_buckets import RemoteClaim
 from node.services.backup.contents import Backup, BucketRecord
 
@@ -73,10 +73,9 @@ def describe_unfinished_migrations(backup: Backup) -> list[str]:
 def describe_buckets_without_copy(backup: Backup) -> list[str]:
     """Returns a line for each reason why a restore would not return all objects. Each names only a few buckets."""
     by_gap: dict[CopyGap | None, list[str]] = {}
+    others = OtherStores(backup.own_targets, backup.has_standby)
     for bucket in backup.buckets:
-        by_gap.setdefault(find_copy_gap(bucket.settings, backup.own_targets), []).append(
-            bucket.name
-        )
+        by_gap.setdefault(find_copy_gap(bucket.settings, others), []).append(bucket.name)
     lines = []
     for gap, reason in _GAPS.items():
         if names := by_gap.get(gap):

@@ -9,6 +9,7 @@ from pydantic import Field
 from node.api.admin.models.base import ApiModel
 from node.api.admin.models.monitoring import Severity
 from node.api.admin.models.repair import ClusterUsage, LifecycleStatus, RepairStatus
+from node.api.admin.models.standby import Standby
 
 BreakerName = Literal["closed", "half-open", "open"]
 
@@ -263,6 +264,7 @@ class ClusterStatus(ApiModel):
 
     `write_ready` requires a write quorum and free space. `unreadable` counts up to 1,000 object versions.
     `layout` is None until the upgrade is finalized. `actions` and `notices` repeat parts of `problems`.
+    `standby` is None without a link. Being a standby does not affect `write_ready`.
     """
 
     cluster_id: str
@@ -285,6 +287,7 @@ class ClusterStatus(ApiModel):
     unreadable: int = 0
     problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] = ()
+    standby: Standby | None = None
 
 
 class Lock(ApiModel):

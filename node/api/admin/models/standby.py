@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 from typing import Annotated, Literal
+from urllib.parse import urlsplit
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from node.api.admin.models.base import ApiModel
 
-_Urls = Annotated[tuple[Annotated[str, Field(max_length=300)], ...], Field(max_length=16)]
+
+def _check_endpoint(url: str) -> str:
+    parts = urlsplit(url := url.rstrip("/"))
+    has_extras = (
+        "@" in url
+        or url != f"{parts.scheme}://{parts.netloc}"
+        or not url.isprintable()
+        or " " in url
+    )
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0 or has_extras:
+        raise ValueError(
+            "expected an S3 endpoint without a path or credentials, such as http://host:9000"
+        )
+    return url
+
+
+_Url = Annotated[str, Field(max_length=300), AfterValidator(_check_endpoint)]
+_Urls = Annotated[tuple[_Url, ...], Field(max_length=16)]
 
 
 class StandbyVerification(ApiModel):

@@ -45,9 +45,15 @@ def add_backup_routes(router: APIRouter, services: RouteServices, access: Access
         deadline = get_request_deadline(request)
         records, cursor = await services.identity.backup.export_page(cursor, deadline=deadline)
         needed = describe_node_settings(services.settings)
-        own = services.admin.replication_targets.list_own_targets()
+        others = services.describe_other_stores()
         return encrypt(
-            Backup(identities=records, node_settings=needed, own_targets=own, next_cursor=cursor)
+            Backup(
+                identities=records,
+                node_settings=needed,
+                own_targets=list(others.own_targets),
+                has_standby=others.has_standby,
+                next_cursor=cursor,
+            )
         )
 
     @router.post("/backup/buckets", dependencies=may_create)

@@ -16,7 +16,7 @@ from node.base.errors import HoldfastError
 from node.base.model.archives import require_small_archive
 from node.base.model.bucket_import import ImportOptions
 from node.base.model.buckets import BucketInfo, BucketUsage, Quota
-from node.base.model.copy_coverage import find_copy_gap
+from node.base.model.copy_coverage import OtherStores, find_copy_gap
 from node.base.model.names import check_bucket_name
 from node.services.buckets.quota import get_quota, set_quota
 
@@ -31,9 +31,9 @@ async def describe_buckets_with_usage(
             usage = await services.store.get_usage([each.name for each in found], deadline=deadline)
         except HoldfastError as error:
             services.log.info("bucket usage unavailable", error=str(error))
-    own = services.admin.replication_targets.list_own_targets()
+    others = services.describe_other_stores()
     return tuple(
-        [await describe_bucket(services, b, usage.get(b.name), own, deadline) for b in found]
+        [await describe_bucket(services, b, usage.get(b.name), others, deadline) for b in found]
     )
 
 
@@ -60,7 +60,7 @@ async def describe_bucket(
     services: RouteServices,
     info: BucketInfo,
     usage: BucketUsage | None,
-    own_targets: Sequence[str],
+    others: OtherStores,
     deadline: float,
 ) -> models.Bucket:
     quota = get_quota(info.settings)
@@ -79,7 +79,7 @@ async def describe_bucket(
         quota_bytes=quota.size_bytes,
         quota_objects=quota.objects,
         public=public,
-        copy_gap=find_copy_gap(info.settings, own_targets) or "",
+        copy_gap=find_copy_gap(info.settings, others) or "",
     )
 
 

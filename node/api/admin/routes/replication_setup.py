@@ -94,12 +94,12 @@ def add_replication_setup_routes(
         """Lists the buckets of all owners with their destinations, and whether those are a whole copy elsewhere."""
         deadline = get_request_deadline(request)
         page = await services.store.list_bucket_page(after, limits.ADMIN_PAGE, deadline=deadline)
-        own_targets, rows = services.admin.replication_targets.list_own_targets(), []
+        others, rows = services.describe_other_stores(), []
         for info in page.buckets:
             if REPLICATION in info.settings:
                 await asyncio.sleep(0)  # a page may have a thousand configurations to parse
             names = sorted({rule.destination for rule in get_enabled_rules(info.settings)})
-            gap = find_copy_gap(info.settings, own_targets) or ""
+            gap = find_copy_gap(info.settings, others) or ""
             rows.append(models.BucketCopies(name=info.name, destinations=tuple(names), gap=gap))
         return models.BucketCopiesList(buckets=tuple(rows), next_after=page.next_after)
 

@@ -9,6 +9,7 @@ from fastapi import APIRouter, Query, Request
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.base.errors import CodedError
 from node.base.limits import ADMIN_PAGE
 from node.runtime.observe import audit
 
@@ -55,6 +56,8 @@ def add_standby_routes(router: APIRouter, services: RouteServices, access: Acces
         request: Request, other: models.StandbyAddresses
     ) -> models.Standby:
         """Sets the endpoints at which this store reaches the other one. Only root may call it."""
+        if not other.urls:
+            raise CodedError("InvalidArgument", "Name at least one URL.")
         return await standby.set_peer_urls(other.urls, deadline=get_request_deadline(request))
 
     @router.delete("/standby", status_code=204, dependencies=requires("RemoveStandby"))

@@ -82,8 +82,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
                 raise
             status = 403  # a user who may not list the whole bucket may still read some settings
         else:
-            own_targets = services.admin.replication_targets.list_own_targets()
-            copy_gap = find_copy_gap(info.settings, own_targets)
+            copy_gap = find_copy_gap(info.settings, services.describe_other_stores())
             may_read = access.is_allowed(request, requester, "admin:GetReplication")
             if REPLICATION in info.settings and may_read:
                 replication = await _fetch_replication_status(services, bucket, deadline)

@@ -1,4 +1,4 @@
-"""Console pages for cluster health, layout, alerts, metrics, logs, jobs, locks, migration and replication."""
+"""Console pages for cluster health, layout, alerts, metrics, logs, jobs, locks, migration, replication and standby."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ NAVIGATION = (
     MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
     MenuEntry(group="Cluster", title="Jobs", path="/jobs", icon="refresh", action="admin:ListJobs"),
     MenuEntry(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
+    MenuEntry(group="Cluster", title="Standby", path="/standby", icon="copy", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
 )  # fmt: skip
 _REPLICATED = 20  # buckets shown; each needs its own status query
+_UNSENT = 100  # writes shown
 
 May = Callable[[str], bool]  # whether the user is allowed an admin action
 Values = dict[str, object]  # template variables
@@ -42,6 +44,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
     _add_auto_refresh_page(router, pages, "jobs", "ListJobs", _load_jobs_page)
     _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
+    _add_auto_refresh_page(router, pages, "standby", "GetCluster", _load_standby_page)
     _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
 
@@ -150,6 +153,14 @@ async def _load_alerts_page(services: RouteServices, request: Request, may: May)
 
 async def _load_jobs_page(services: RouteServices, request: Request, may: May) -> Values:
     return {"found": await services.admin.jobs.list_jobs(deadline=get_request_deadline(request))}
+
+
+async def _load_standby_page(services: RouteServices, request: Request, may: May) -> Values:
+    standby, deadline = services.admin.standby, get_request_deadline(request)
+    found, unsent = await standby.read_standby(deadline=deadline), models.UnsentWrites()
+    if found.own_unsent and may("ListUnsent"):
+        unsent = await standby.list_unsent("", _UNSENT, deadline=deadline)
+    return {"found": found, "unsent": unsent.entries}
 
 
 async def _load_locks_page(services: RouteServices, request: Request, may: May) -> Values:

@@ -145,11 +145,13 @@ class PageRenderer:
     ) -> HTMLResponse:
         s3_url = self.access.get_browser_s3_url(request)
         shown = {
+            "now_s": self.services.clock.now(),
             "s3_url": s3_url if requester else "",
             "node": self.services.settings.node,
             "requester": requester,
             "csrf": requester.csrf if requester else "",
             "menu": self._build_menu(request, requester) if requester else (),
+            "standby": self.services.view.standby_status() if requester else None,
         }
         html = self._templates.get_template(name).render(shown | values)
         policy = build_csp_header(s3_url)

@@ -12,6 +12,10 @@ from node.runtime.observe.problems import Problem, make_problem
 LINK_GRACE_S = 60.0  # longer than a restart of the other store
 MAX_LAG_S = 300.0
 MAX_VERIFICATION_AGE_S = 2 * DAY_S
+_REMEDY_AT_STANDBY = (
+    "start the primary or repair the network. If the primary is lost, run `holdfast standby promote` here; "
+    "if it has a new address, `holdfast standby address URL`"
+)
 
 
 def name_peer(status: StandbyStatus) -> str:
@@ -56,7 +60,8 @@ def _find_fault(status: StandbyStatus) -> Problem | None:
     if silent_s > LINK_GRACE_S:
         cause = f" ({status.contact_error.removesuffix('.')})" if status.contact_error else ""
         summary = f"no contact with {name_peer(status)} for {format_duration(silent_s)}{cause}"
-        return make_problem("StandbyLinkDown", "", summary)
+        remedy = _REMEDY_AT_STANDBY if status.role is Role.STANDBY else ""
+        return make_problem("StandbyLinkDown", "", summary, remedy)
     behind_s = now_s - status.since_s if lag_s is None else lag_s
     if progress.error and behind_s > LINK_GRACE_S:
         return make_problem("StandbyLagging", "", f"the standby cannot copy: {progress.error}")

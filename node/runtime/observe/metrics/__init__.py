@@ -28,6 +28,7 @@ from node.runtime.observe.metrics.process import AuditMetrics, ProcessMetrics
 from node.runtime.observe.metrics.quorum import QuorumMetrics
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.runtime.observe.metrics.requests import RequestMetrics
+from node.runtime.observe.metrics.standby import StandbyMetrics
 
 
 class Metrics:
@@ -52,6 +53,7 @@ class Metrics:
         self.buckets = BucketMetrics(r)
         self.webhooks = DeliveryMetrics(r, "events", "Bucket notifications")
         self.replication = DeliveryMetrics(r, "replication", "Replicated versions")
+        self.standby = StandbyMetrics(r)
         self.audit = AuditMetrics(r)
         self.problems = ProblemMetrics(r)
         self.process = ProcessMetrics(r, clock)

@@ -25,6 +25,11 @@ FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", 
 FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
 FOR_ROOT |= {f"POST /admin/v1/backup/{each}" for each in ("identities", "buckets", "restore")}
 FOR_ROOT.add("POST /admin/v1/nodes/invite")  # tests/cluster/test_joining.py
+# test_standby_pages.py
+FOR_ROOT |= {f"POST /admin/v1/standby/{each}" for each in ("invite", "follow", "promote")}
+FOR_ROOT |= {"POST /admin/v1/standby/promote/plan", "PUT /admin/v1/standby/address"}
+FOR_ROOT |= {"DELETE /admin/v1/standby", "GET /admin/v1/standby/unsent"}
+FOR_ROOT.add("DELETE /admin/v1/standby/unsent")
 # Routes that need no login.
 OPEN = {("GET", "/login"), ("GET", "/static/{name:path}"), ("POST", "/api/login")}
 NAMES = {
@@ -59,6 +64,8 @@ BODIES: dict[str, Any] = {
     "/migrations/{bucket}/pause": {"paused": True},
     "/migrations/{bucket}/finish": {"force": True},
     "/replication/{bucket}/add": {"target": "old"},
+    "/standby/address": {"urls": ["http://other:9000"]},
+    "/standby/follow": {"token": "t"},
     "/buckets/{bucket}/quota": {"size_bytes": 1, "objects": 1},
     "/api/buckets": {"name": "photos-2"},
     "/api/buckets/{bucket}/links": {"key": "a"},

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.api.admin import models
-from node.base.model.copy_coverage import find_copy_gap, find_own_targets
+from node.base.model.copy_coverage import OtherStores, find_copy_gap, find_own_targets
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.replication import REPLICATION
 from node.services.backup.contents import Backup, BucketRecord
@@ -56,7 +56,7 @@ def with_rules(*rules):
     ids=lambda value: "settings" if isinstance(value, dict) else None,
 )
 def test_only_a_whole_copy_in_another_store_counts(settings, gap):
-    assert find_copy_gap(settings, ["own"]) == gap
+    assert find_copy_gap(settings, OtherStores(["own"])) == gap
 
 
 def test_a_target_with_an_address_of_this_store_is_recognized():
@@ -118,6 +118,7 @@ async def test_the_lists_mark_the_buckets_without_a_copy(console):
         ({}, "Verified"),
         ({"waiting": 1}, "Catching up"),
         ({"verified_s": None}, "Not verified"),
+        ({"verified_s": 1.0}, "Not verified lately"),
         ({"problem": "no response"}, "Not verified"),
         ({"is_bucket_absent": True}, "Incomplete"),
         ({"failed": 1, "verified_s": None}, "Incomplete"),
@@ -127,7 +128,8 @@ async def test_the_lists_mark_the_buckets_without_a_copy(console):
 )
 async def test_a_copy_is_verified_only_if_the_comparison_found_everything(console, found, label):
     async def get_status(bucket, *, deadline):
-        there = models.DestinationBacklog(name="far/copy", **{"verified_s": 1.0, **found})
+        recent = {"verified_s": console.clock.now() - 86400}
+        there = models.DestinationBacklog(name="far/copy", **recent | found)
         return models.ReplicationStatus(bucket=bucket, destinations=(there,))
 
     console.view.replication_status = get_status

@@ -54,6 +54,14 @@ def test_four_nodes(
     assert checks(seen).check_live()[0] is True
 
 
+def test_a_standby_fails_only_the_checks_that_choose_a_store_for_writes() -> None:
+    found = checks(snap(0, is_standby=True))
+    assert not found.check_cluster_write_quorum(False)[0]
+    assert not found.check_cluster_accepts_uploads()[0]
+    assert found.check_read_ready()[0] and found.check_write_ready()[0]
+    assert found.check_cluster_read_quorum()[0] and found.check_cluster_write_quorum(True)[0]
+
+
 def test_tolerances_are_counted_in_drives() -> None:
     found = evaluate_sets(snap(1))[0]
     assert (found.online, found.read_tolerance, found.write_tolerance) == (12, 4, 3)
@@ -208,6 +216,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
             ),
             count_ready_lock_servers=lambda: 4,
             identity=SimpleNamespace(ready=True),
+            write_gate=SimpleNamespace(is_standby=False),
         ),
     )
     node.core = node.formation = node
