@@ -112,9 +112,21 @@ class WriteGate:
 
     async def confirm(self, request: ChangeRequest, deadline: float) -> None:
         """Returns if the request may be acknowledged, and raises Unavailable otherwise."""
-        if self.links.get_cached() is None:
+        link = self.links.get_cached()
+        if link is not None and not link.peer_id:
+            # An open invitation delays no write. The log catches up by itself if it was just accepted.
+            link = await self._confirm_link(deadline)
+        if link is None or not link.peer_id:
             return
         await self._log.wait_until_stored(deadline)
+        link = await self._confirm_link(deadline)
+        if link is not None and (
+            link.role is not Role.PRIMARY or request.term not in (0, link.term)
+        ):
+            raise Unavailable("the role of this store changed during the request")
+
+    async def _confirm_link(self, deadline: float) -> StandbyLink | None:
+        """Returns a link that is no older than ROLE_LEASE_S."""
         while (age_s := self._clock.monotonic() - self._confirmed_at) >= ROLE_LEASE_S:
             try:
                 async with asyncio.timeout(deadline - self._clock.monotonic()):
@@ -123,12 +135,7 @@ class WriteGate:
                 raise DeadlineExceeded("timed out confirming that this is the primary") from None
         if age_s >= ROLE_LEASE_S / 2:
             self._start_or_join_read()
-        # That read has updated the cached link.
-        link = self.links.get_cached()
-        if link is not None and (
-            link.role is not Role.PRIMARY or request.term not in (0, link.term)
-        ):
-            raise Unavailable("the role of this store changed during the request")
+        return self.links.get_cached()
 
     def _start_or_join_read(self) -> asyncio.Future[None]:
         if self._reading is None or self._reading.done():
