@@ -97,6 +97,9 @@ class RowMap:
 
     def changes_since(self, old: RowMap) -> dict[bytes, bytes | None]:
         """Returns the changes that turn `old` into this map. Nodes that both share are not visited."""
+        return run_steps(self.changes_since_in_steps(old))
+
+    def changes_since_in_steps(self, old: RowMap) -> Steps[dict[bytes, bytes | None]]:
         before, after = [old._root], [self._root]
         for height in range(max(old._height, self._height), 0, -1):
             if old._height >= height:
@@ -106,10 +109,15 @@ class RowMap:
             shared = set(map(id, before)).intersection(map(id, after))
             before = [node for node in before if id(node) not in shared]
             after = [node for node in after if id(node) not in shared]
-        old_rows, new_rows = _merge_leaves(before), _merge_leaves(after)
-        changes: dict[bytes, bytes | None] = {key: None for key in old_rows if key not in new_rows}
-        changes.update(row for row in new_rows.items() if old_rows.get(row[0]) != row[1])
-        return changes
+        old_rows: dict[bytes, bytes] = {}
+        for rows in _decode_leaves(before):
+            old_rows |= rows
+            yield
+        written: dict[bytes, bytes | None] = {}
+        for rows in _decode_leaves(after):
+            written.update(row for row in rows.items() if old_rows.pop(row[0], None) != row[1])
+            yield
+        return dict.fromkeys(old_rows) | written if old_rows else written
 
 
 class _Update:
@@ -177,9 +185,7 @@ def _list_children(nodes: Sequence[_Node]) -> list[_Node]:
     return [child for node in nodes if isinstance(node, tuple) for child in node[1]]
 
 
-def _merge_leaves(leaves: Sequence[_Node]) -> dict[bytes, bytes]:
-    rows: dict[bytes, bytes] = {}
+def _decode_leaves(leaves: Sequence[_Node]) -> Iterator[dict[bytes, bytes]]:
     for leaf in leaves:
         assert isinstance(leaf, bytes)
-        rows |= _decode_leaf(leaf)
-    return rows
+        yield _decode_leaf(leaf)

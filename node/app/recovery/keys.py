@@ -12,7 +12,7 @@ from typing import cast
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from iam import rows, stored
+from iam import master_keys, rows, stored
 from iam.entities import ACCOUNT_ID, MasterKey
 from iam.errors import IamError
 from iam.secrets import derive_kek, unwrap_key
@@ -76,12 +76,10 @@ class KeyFinder:
             raise Unrecoverable(
                 "it is encrypted, and no drive has the cluster id: add --cluster-id"
             )
-        version = int.from_bytes(wrapped[:2], "big")
         while True:
             for master in self._master_keys.get(name, ()):
-                with contextlib.suppress(IamError, IndexError):
-                    key = master.versions[version]
-                    return unwrap_key(key, wrapped[2:], cluster_id=context.encode())
+                if (opened := master_keys.unwrap(master, wrapped, context)) is not None:
+                    return opened
             if (found := next(self._unread_keys, None)) is None:
                 raise Unrecoverable(
                     f"its master key {name} cannot be read: set HOLDFAST_CLUSTER_SECRET to the "

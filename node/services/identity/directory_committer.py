@@ -25,6 +25,7 @@ from node.services.identity.directory_encryption import (
     DOCUMENT,
     DirectoryCipher,
 )
+from node.services.identity.directory_log import Head
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
 from node.services.identity.steps import run_in_steps
 from node.services.identity.stored_link import StoredLink
@@ -69,6 +70,7 @@ class DirectoryCommitter:
         *,
         rewrite: bool,
         is_copy: bool,
+        new_log: Head | None = None,
     ) -> tuple[DirectorySnapshot, bool]:
         """Returns the resulting snapshot, and whether it had to be stored."""
         async with self._changing:
@@ -88,11 +90,11 @@ class DirectoryCommitter:
                     for change in iter_entity_changes(base.directory.rows, directory.rows)
                 ):
                     self.require_feature_level(SIGN_ON)
-                if base.head is None:
+                if base.head is None and new_log is None:
                     self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
                 data, head = await self._store.prepare_document(
-                    base, directory, link, data_key, deadline
+                    base, directory, link, data_key, deadline, new_log
                 )
                 try:
                     written = await self._documents.write(
@@ -108,9 +110,10 @@ class DirectoryCommitter:
                 break
             else:
                 raise Unavailable("the IAM directory kept changing concurrently; try again")
-        found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
-        for policy, warnings in found.items():
-            self._log.warning("policy has warnings", policy=policy, doubts=warnings)
+        if new_log is None:  # which would have to examine every policy
+            found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
+            for policy, warnings in found.items():
+                self._log.warning("policy has warnings", policy=policy, doubts=warnings)
         return snapshot, True
 
     def _check_format_supported(self, old: Directory, new: Directory) -> None:

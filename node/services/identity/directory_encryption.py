@@ -233,6 +233,10 @@ class DirectoryCipher:
         prefix = b"holdfast identity copy 1" + version.to_bytes(8, "big") + self._cluster_id
         return hmac.digest(data_key, prefix + digest, "sha256")
 
+    def new_log_origin(self) -> int:
+        """Returns a random origin that no document's version reaches."""
+        return 1 << 62 | int.from_bytes(self._rng.bytes(7))
+
     def new_data_key(self) -> bytes:
         return self._rng.bytes(KEY_BYTES)
 

@@ -50,7 +50,8 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
 class Head(msgspec.Struct, frozen=True, kw_only=True):
     """The directory is the result of replaying the segments from `first` up to `end`, and then `changes`."""
 
-    origin: int  # the version of the single document that this log replaced; part of the segments' names
+    # Part of the segments' names: the version of the single document that this log replaced, or a random number.
+    origin: int
     deleted: int = 0  # the segments before this one are deleted
     first: int = 0
     pass_start: int = 0  # the first segment of the current pass

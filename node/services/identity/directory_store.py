@@ -8,7 +8,8 @@ with a head (`node.services.identity.directory_log`). Older releases refuse a he
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+import math
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -19,6 +20,7 @@ from iam import stored
 from iam.errors import CorruptDirectory, LimitExceeded
 from iam.ids import bind_trust_policies_in_steps
 from iam.model import Directory
+from iam.row_map import RowMap
 from node.base import limits
 from node.base.errors import HoldfastError, Unavailable
 from node.base.model.standby import StandbyLink
@@ -75,7 +77,9 @@ class DirectoryStore:
         self._can_use_log = can_use_log
         self._log = structlog.get_logger("holdfast.identity")
         self._next_conversion_at = float("-inf")
-        self._initial_segments: dict[int, int] = {}  # how many this process wrote, by origin
+        self._last_base_version = -1  # of the latest attempt to commit a new log
+        # By origin, segments that are garbage if a document after this version does not refer to them.
+        self._doubtful_segments: dict[int, tuple[float, range]] = {}
 
     # ---- reading --------------------------------------------------------------------------------------
     async def load_snapshot(
@@ -151,11 +155,13 @@ class DirectoryStore:
         link: StoredLink | None,
         key: bytes,
         deadline: float,
+        new_log: Head | None = None,
     ) -> tuple[bytes, Head | None]:
         """Returns the document that commits `directory` after `base`, and its head if it has one.
 
         Any segment that the document refers to is stored first. If that fails, the change goes ahead in the present
         form, so that a revocation needs no erasure set other than the document's. Raises LimitExceeded.
+        `new_log` comes from `store_new_log`, has the directory's rows, and replaces the present form.
         """
         old, new = base.directory.rows, directory.rows
         allowed = max(limits.IDENTITY_DIRECTORY_BYTES, old.size_bytes + UNLIMITED_GROWTH_BYTES)
@@ -163,6 +169,13 @@ class DirectoryStore:
             raise LimitExceeded("bytes", "directory", limits.IDENTITY_DIRECTORY_BYTES)
         head, now = base.head, self._clock.monotonic()
         until = now + (deadline - now) / 2
+        if new_log is not None:
+            if head is not None:
+                numbers = range(head.deleted, head.end + 1)
+                self._doubtful_segments[head.origin] = base.version, numbers
+            self._last_base_version = base.version
+            data = msgspec.msgpack.encode(new_log)
+            return self._cipher.encrypt_head(data, key, encode_link(link)), new_log
         if head is not None and head.next_changes:
             head = await self._store_next_segment(head, base.directory, key, until)
         elif head is None and self._is_conversion_due(directory):
@@ -191,13 +204,33 @@ class DirectoryStore:
         segments = log.iter_initial_segments(base.directory.rows) if base.data_key else ()
         try:
             for count, segment in enumerate(segments, 1):
-                self._initial_segments[origin] = max(count, self._initial_segments.get(origin, 0))
+                _, known = self._doubtful_segments.get(origin, (origin, range(0)))
+                self._doubtful_segments[origin] = origin, range(max(count, len(known)))
                 await self._write_segment(segment_name(origin, count - 1), segment, key, deadline)
         except HoldfastError as error:
             self._next_conversion_at = self._clock.monotonic() + CONVERSION_RETRY_S
             self._log.warning("IAM directory conversion postponed", problem=str(error))
             return None
         return log.build_initial_head(origin, count)
+
+    @contextlib.asynccontextmanager
+    async def store_new_log(self, rows: RowMap, key: bytes) -> AsyncIterator[Head | None]:
+        """Stores the segments of a log that has these rows, and yields its head for a commit within the block.
+
+        This makes a change of any size atomic. It yields None if the directory must remain a single document.
+        """
+        if not self._can_use_log():
+            yield None
+            return
+        origin, count = self._cipher.new_log_origin(), 0
+        try:
+            for count, segment in enumerate(log.iter_initial_segments(rows), 1):
+                self._doubtful_segments[origin] = math.inf, range(count)
+                deadline = self._clock.monotonic() + _READ.total_s
+                await self._write_segment(segment_name(origin, count - 1), segment, key, deadline)
+            yield log.build_initial_head(origin, count)
+        finally:
+            self._doubtful_segments[origin] = self._last_base_version, range(count)
 
     async def _store_next_segment(
         self, head: Head, directory: Directory, key: bytes, deadline: float
@@ -217,13 +250,15 @@ class DirectoryStore:
         return advanced
 
     async def delete_abandoned_segments(self, current: DirectorySnapshot, deadline: float) -> None:
-        """Deletes the initial segments of this process's conversions that can no longer commit."""
-        for origin in [each for each in self._initial_segments if each < current.version]:
+        """Deletes the logs that this process has replaced, or has begun and can no longer commit."""
+        for origin, (version, numbers) in list(self._doubtful_segments.items()):
+            if version >= current.version:
+                continue
             if current.head is None or current.head.origin != origin:
-                for number in reversed(range(self._initial_segments[origin])):
+                for number in reversed(numbers):
                     await self._delete_segment(segment_name(origin, number), deadline)
-                    self._initial_segments[origin] = number
-            del self._initial_segments[origin]
+                    self._doubtful_segments[origin] = version, range(numbers.start, number)
+            del self._doubtful_segments[origin]
 
     async def _write_segment(
         self, name: str, segment: Segment, key: bytes, deadline: float

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from iam.errors import SealBroken, WrongSecret
-from iam.master_keys import find
+from iam.master_keys import find, unwrap
 from iam.model import MasterKey
-from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
+from iam.secrets import NONCE_BYTES, wrap_key
 from node.base.errors import CodedError, DataCorrupt
 from node.base.model.encryption import VAULT_PREFIX
 from node.runtime.guard.policy import ADMIN
@@ -43,19 +42,21 @@ class MasterKeyRing:
         return name, version.to_bytes(2, "big") + wrapped
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
-        version = int.from_bytes(wrapped[:2], "big")
-        master = await self._find_master_key(key_id, version)
+        master = await self._find_master_key(key_id)
+        if master is not None and (key := unwrap(master, wrapped, context)) is not None:
+            return key
+        if master is not None:  # another process may have just added a version
+            master = await self._read_master_key(key_id)
         if master is None:
             raise _key_not_found_error(key_id)
-        if version >= len(master.versions):
+        if (key := unwrap(master, wrapped, context)) is not None:
+            return key
+        if int.from_bytes(wrapped[:2], "big") >= len(master.versions):
             raise DataCorrupt(
                 f"The stored encryption key of the object names a version that the master key '{key_id}' "
                 "does not have."
             )
-        try:
-            return unwrap_key(master.versions[version], wrapped[2:], cluster_id=context.encode())
-        except (SealBroken, WrongSecret) as error:
-            raise DataCorrupt("The stored encryption key of the object is corrupt.") from error
+        raise DataCorrupt("The stored encryption key of the object is corrupt.")
 
     async def rewrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
         """Returns `wrapped` unchanged, because the cluster never withdraws a version of its own keys."""
@@ -67,14 +68,16 @@ class MasterKeyRing:
             # Another node, which has HOLDFAST_VAULT, began this upload.
             raise _key_not_found_error(key_id)
 
-    async def _find_master_key(self, name: str, version: int = 0) -> MasterKey | None:
-        identity, deadline = self._identity(), self._new_deadline()
-        master = find(await identity.get_directory(deadline=deadline), name)
-        if master is None or version >= len(master.versions):
-            # Another process may have just created or rotated the key, so only a fresh read can reject it.
-            snapshot = await identity.replica.read_fresh_snapshot(deadline=deadline)
-            master = find(snapshot.directory, name)
-        return master
+    async def _find_master_key(self, name: str) -> MasterKey | None:
+        master = find(await self._identity().get_directory(deadline=self._new_deadline()), name)
+        # Another process may have just created the key, so only a fresh read can reject it.
+        return master or await self._read_master_key(name)
+
+    async def _read_master_key(self, name: str) -> MasterKey | None:
+        replica = self._identity().replica
+        return find(
+            (await replica.read_fresh_snapshot(deadline=self._new_deadline())).directory, name
+        )
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + ADMIN["query"].total_s

@@ -52,6 +52,7 @@ from node.services.identity.directory_encryption import (
     DecryptedDocument,
     DirectoryCipher,
 )
+from node.services.identity.directory_log import Head
 from node.services.identity.directory_repair import DirectoryRepair
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
 from node.services.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
@@ -393,22 +394,37 @@ class DirectoryReplica:
         return (await self.revise(revise, is_copy=is_copy, deadline=deadline)).directory
 
     async def revise(
-        self, revise: Revise, *, is_copy: bool = False, deadline: float
+        self, revise: Revise, *, is_copy: bool = False, new_log: Head | None = None, deadline: float
     ) -> DirectorySnapshot:
         """Like `update`, but it can also change the link to a standby, and it works in every role."""
 
         async def attempt(until: float) -> DirectorySnapshot:
-            return await self._commit_and_announce(revise, until, is_copy=is_copy)
+            return await self._commit_and_announce(revise, until, is_copy=is_copy, new_log=new_log)
 
         return await self._guard.run_with_retries(
             "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
         )
 
+    async def revise_as_new_log(
+        self, revise: Revise, base: DirectorySnapshot, rows: RowMap
+    ) -> None:
+        """Like `revise`, for a change that is too large for the document. `revise` must return exactly `rows`."""
+        assert base.data_key is not None
+        async with self._store.store_new_log(rows, base.data_key) as head:
+            deadline = self._clock.monotonic() + ADMIN["change"].total_s
+            await self.revise(revise, is_copy=True, new_log=head, deadline=deadline)
+
     async def _commit_and_announce(
-        self, revise: Revise, deadline: float, *, rewrite: bool = False, is_copy: bool = False
+        self,
+        revise: Revise,
+        deadline: float,
+        *,
+        rewrite: bool = False,
+        is_copy: bool = False,
+        new_log: Head | None = None,
     ) -> DirectorySnapshot:
         snapshot, is_stored = await self.committer.commit(
-            revise, deadline, rewrite=rewrite, is_copy=is_copy
+            revise, deadline, rewrite=rewrite, is_copy=is_copy, new_log=new_log
         )
         if is_stored:
             await announce_to_quorum(

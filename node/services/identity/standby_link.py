@@ -44,6 +44,11 @@ class StandbyLinkStore:
                 return base.directory, base.stored_link
             if old is None:
                 self._replica.committer.require_feature_level(STANDBY)
-            return base.directory, None if new is None else StoredLink(link=new)
+            if new is None:
+                return base.directory, None
+            stored = base.stored_link
+            if stored and (stored.link.secret, stored.link.term) == (new.secret, new.term):
+                return base.directory, StoredLink(link=new, copied_version=stored.copied_version)
+            return base.directory, StoredLink(link=new)
 
         return (await self._replica.revise(revise, deadline=deadline)).link
