@@ -82,6 +82,29 @@ class ObjectLockManager:
         times = change_times(document.annotations) if document else {}
         return find_lock_state(record, document, self._clock), times
 
+    async def read_documents(
+        self, bucket: str, versions: Sequence[tuple[str, Record]], *, deadline: float
+    ) -> list[SystemDocument | None]:
+        """Returns the lock document of each (key, record), or None if it has none."""
+        names = [object_lock_document_name(bucket, key, record) for key, record in versions]
+        found = await self._documents.read_many(names, deadline=deadline)
+        return [found.get(name) for name in names]
+
+    async def write_document(
+        self,
+        name: str,
+        state: ObjectLockState,
+        annotations: Mapping[str, str],
+        previous: SystemDocument | None,
+        *,
+        deadline: float,
+    ) -> SystemDocument:
+        """Replaces `previous`, or raises DocumentConflict. The caller then touches or creates the version."""
+        data, expected = str(state).encode(), previous.version if previous else 0
+        return await self._documents.write(
+            name, data, expected=expected, annotations=annotations, deadline=deadline
+        )
+
     async def find_with_updated_lock_state(
         self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
     ) -> list[ListedVersion]:
@@ -120,10 +143,9 @@ class ObjectLockManager:
             document = await self._documents.read(name, deadline=deadline)
             state = find_lock_state(record, document, self._clock)
             changed, annotations = change(record, state, document.annotations if document else {})
-            data, expected = str(changed).encode(), document.version if document else 0
             try:
-                written = await self._documents.write(
-                    name, data, expected=expected, annotations=annotations, deadline=deadline
+                written = await self.write_document(
+                    name, changed, annotations, document, deadline=deadline
                 )
             except DocumentConflict:
                 continue

@@ -128,12 +128,17 @@ class VersionStore:
         condition: Condition | None = None,
         confirm: Confirm | None = None,
         check_replica: ReplicaCheck | None = None,
+        replaces_null: bool = False,
         deadline: float,
     ) -> Record:
-        """Commits a new current version and keeps the previous one. See `WriteCoordinator.write` for the arguments."""
+        """Commits a new current version and keeps the previous one. See `WriteCoordinator.write` for the arguments.
+
+        With `replaces_null`, a null replica takes the place of the key's null version. `condition` must then ensure
+        that the replica is newer than the current version.
+        """
         replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
-        enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
+        enabled = info.settings.get(VERSIONING) == ENABLED if replica is None else not replaces_null
         stored = self.open_records(placed, info, deadline)
 
         async def confirm_all() -> None:
@@ -167,7 +172,11 @@ class VersionStore:
         async def attempt(is_retry: bool) -> Record:
             current = await stored.read()
             existing = current.record if is_object_or_delete_marker(current.record) else None
-            if replica is not None and (known := await self._find_replica(stored, replica)):
+            if (
+                replica is not None
+                and enabled
+                and (known := await self._find_replica(stored, replica))
+            ):
                 return known
             if condition is not None:
                 condition(existing)

@@ -179,7 +179,7 @@ class ColdStorageOperations(MetadataOperations):
                 begin += part.size
                 if self.cluster.clock.monotonic() >= pinned_at + _PIN_INTERVAL_S:
                     pinned_at = self.cluster.clock.monotonic()
-                    self._pin_staged_shards(view, stored)
+                    self.pin_staged_shards(view, parts)
         except HoldfastError:
             self._discard_staged_shards(view, stored)
             raise
@@ -208,11 +208,12 @@ class ColdStorageOperations(MetadataOperations):
             self._discard_staged_shards(view, stored)
             raise
 
-    def _pin_staged_shards(self, view: SetView, stored: Sequence[StagedBody]) -> None:
+    def pin_staged_shards(self, view: SetView, parts: Sequence[Part]) -> None:
         """Drives delete a shard file that has had neither a record nor a pin for DRIVE_STAGED_KEEP_S."""
         deadline = self.cluster.clock.monotonic() + SYNC_BUDGET_S
-        for at in range(0, len(stored), KEEP_BATCH_SIZE):
-            pin = ShardPin(tuple(one.part.data_id for one in stored[at : at + KEEP_BATCH_SIZE]))
+        data_ids = tuple(part.data_id for part in parts if part.size)
+        for at in range(0, len(data_ids), KEEP_BATCH_SIZE):
+            pin = ShardPin(data_ids[at : at + KEEP_BATCH_SIZE])
             self.cluster.send_one_way_ops(view, range(view.n), pin, deadline=deadline)
 
     def _discard_staged_shards(self, view: SetView, stored: Sequence[StagedBody]) -> None:
