@@ -98,14 +98,15 @@ async def _wait_until_ready(node: Node) -> None:
 
 async def _create_buckets_from_folders(node: Node) -> None:
     """Replaces each empty folder in a drive with a bucket. Compose files for MinIO create buckets with mkdir."""
-    store = node.require_engine().objects
+    engine = node.require_engine()
     for path in node.core.settings.local_drive_paths:
         try:
             for folder in await node.core.machine.files.run(find_bucket_folders, path):
                 name = os.path.basename(folder)
                 deadline = node.core.clock.monotonic() + _CREATE_BUCKET_S
+                await engine.write_gate.admit(deadline)
                 with contextlib.suppress(BucketAlreadyExists):
-                    await store.create_bucket(name, ROOT.owner, deadline=deadline)
+                    await engine.objects.create_bucket(name, ROOT.owner, deadline=deadline)
                     node.core.log.info("bucket created from an empty folder", bucket=name)
                 await node.core.machine.files.run(os.rmdir, folder)
         except (OSError, HoldfastError) as error:

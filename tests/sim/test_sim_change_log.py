@@ -180,11 +180,14 @@ def intercept_log_writes(monkeypatch, before):
 def test_a_repeated_delete_is_logged_although_it_finds_nothing(is_bulk, monkeypatch):
     async def scenario(world):
         await start_primary(world)
-        for path in ("/bucket", "/bucket/key"):
-            await send(world, "PUT", path)
+        await send(world, "PUT", "/bucket")
+        await send(world, "PUT", "/bucket", "versioning", VERSIONING.format("Enabled"))
+        version = (await send(world, "PUT", "/bucket/key")).headers["x-amz-version-id"]
         await take_changes(world)
-        document = "<Delete><Object><Key>key</Key></Object></Delete>"
-        request = ("POST", "/bucket", "delete", document) if is_bulk else ("DELETE", "/bucket/key")
+        request = ("DELETE", "/bucket/key", f"versionId={version}")
+        if is_bulk:
+            entry = f"<Object><Key>key</Key><VersionId>{version}</VersionId></Object>"
+            request = ("POST", "/bucket", "delete", f"<Delete>{entry}</Delete>")
         with monkeypatch.context() as patch:
             intercept_log_writes(patch, lambda _: world.power_off(1))
             assert (await send(world, *request)).status == 0
@@ -193,7 +196,8 @@ def test_a_repeated_delete_is_logged_although_it_finds_nothing(is_bulk, monkeypa
         assert (await send(world, "HEAD", "/bucket/key")).status == 404
         assert await take_changes(world) == (set(), set())
         assert (await send(world, *request)).status in (200, 204)
-        assert await take_changes(world) == ({Change("bucket", "key")}, set())
+        changes = {Change("bucket", "key"), Change("bucket", "key", version)}
+        assert await take_changes(world) == (changes, set())
 
     run_on_one_drive(scenario)
 

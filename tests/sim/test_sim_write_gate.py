@@ -132,7 +132,7 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
     assert simulate(scenario, seed=1, nodes=1, drives=1, console=True).anomalies == []
 
 
-@pytest.mark.ci_cases("1")
+@pytest.mark.ci_cases("1", "4")
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_after_a_pause_and_the_lease_the_log_has_every_write_that_is_ever_acknowledged(seed):
     """Node 3 is frozen in the middle of its writes, and learns of the pause only afterwards."""
