@@ -178,6 +178,9 @@ def intercept_log_writes(monkeypatch, before):
 
 @pytest.mark.parametrize("is_bulk", [False, True])
 def test_a_repeated_delete_is_logged_although_it_finds_nothing(is_bulk, monkeypatch):
+    def refuse(_name):
+        raise QuorumLost("planted")
+
     async def scenario(world):
         await start_primary(world)
         await send(world, "PUT", "/bucket")
@@ -189,8 +192,9 @@ def test_a_repeated_delete_is_logged_although_it_finds_nothing(is_bulk, monkeypa
             entry = f"<Object><Key>key</Key><VersionId>{version}</VersionId></Object>"
             request = ("POST", "/bucket", "delete", f"<Delete>{entry}</Delete>")
         with monkeypatch.context() as patch:
-            intercept_log_writes(patch, lambda _: world.power_off(1))
-            assert (await send(world, *request)).status == 0
+            intercept_log_writes(patch, refuse)
+            assert (await send(world, *request)).status == 503
+            world.power_off(1)
         world.power_on(1)
         await world.wait_healthy(60)
         assert (await send(world, "HEAD", "/bucket/key")).status == 404

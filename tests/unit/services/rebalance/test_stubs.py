@@ -192,7 +192,8 @@ def test_a_request_that_stalls_at_any_write_loses_no_data_to_the_move(name, monk
                 await move_everything(world)
 
         async def stalling(self, *arguments, confirm=None, **options):
-            if self is not world.node(3).objects.writer:
+            path = world.node(3).engine.data_path
+            if self not in (path.writer, path.upkeep_writer):
                 return await write(self, *arguments, confirm=confirm, **options)
 
             async def confirm_and_stall():
