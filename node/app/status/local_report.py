@@ -156,7 +156,8 @@ class LocalReporter:
         )
 
     def get_standby_status(self) -> StandbyStatus | None:
-        return None  # WIRE
+        engine = self._node.engine
+        return engine.standby.control.get_cached_status() if engine else None
 
     def _list_closing_paths(self) -> tuple[str, ...]:
         clients, bootstrap = self._core.drive_clients, self._node.formation.bootstrap

@@ -16,6 +16,7 @@ from node.cli.terminal_output import print_line
 
 # Writes arrive during a wait, and the primary would pause until they are copied. So a long wait is repeated.
 _MAX_WAITS, _SMALL_LAG_S = 5, 5.0
+_NEXT = "Next: point your applications at this store. Their keys work here."
 _FORCE_HELP = "Fail over although the primary responds, or although the first copy is incomplete."
 
 
@@ -55,9 +56,7 @@ def _switch(api: AdminApi, status: responses.Standby, yes: bool) -> None:
             break
     _send_promotion(api, failover=False)
     print_line(f"This store is now the primary, and {_name_peer(status)} is its standby.")
-    print_line(
-        f"Next: point your applications at this store, {api.config.s3}. Their keys work here."
-    )
+    print_line(_NEXT)
 
 
 def _fail_over(api: AdminApi, plan: responses.PromotionPlan, yes: bool, force: bool) -> None:
@@ -71,19 +70,15 @@ def _fail_over(api: AdminApi, plan: responses.PromotionPlan, yes: bool, force: b
         print_line(f"This store has every write that the primary acknowledged before {when}.")
         print_line("Later uploads, deletions and changes of users or settings may be missing.")
     _print_gaps(status)
-    print_line("If the old primary still runs, it accepts writes until it reaches this store.")
+    print_line("If the old primary still runs, it accepts writes until it learns of this promotion.")
     if status.lag_s is None and not force:
         refuse("To promote an incomplete copy, add --force.")
     confirm("Fail over to this store?", yes)
     _send_promotion(api, failover=True)
     print_line("This store is now the primary.")
-    print_line(
-        f"Next: point your applications at this store, {api.config.s3}. Their keys work here."
-    )
-    print_line(
-        f"When {_name_peer(status)} returns, it becomes the standby, and `holdfast standby unsent` "
-        "there lists what it had not sent."
-    )
+    print_line(_NEXT)
+    print_line("Once the old primary reaches this store, it becomes the standby.")
+    print_line("`holdfast standby unsent` there then lists what it had not sent.")
 
 
 def _send_promotion(api: AdminApi, *, failover: bool) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.problems.clock import list_clock_problems
 from node.app.status.problems.copies import list_copy_problems, list_remote_target_problems
+from node.app.status.problems.standby import list_standby_problems
 from node.app.takeover_start import list_takeover_problems
 from node.base.limits import IDENTITY_CATCH_UP_TIMEOUT_S
 from node.cluster.drives.startup_classification import find_node_replacements
@@ -43,6 +44,8 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         return
     if node.maintenance is not None:
         yield from node.maintenance.returned_drives.list_problems()
+    if link := engine.standby.control.get_cached_status():
+        yield from list_standby_problems(link)
     for job, reason in engine.scheduler.blocked.list_lasting().items():
         yield make_problem(
             "JobBlocked", job, f"the job {job} is blocked on {me} ({reason})", kind="job"
