@@ -12,6 +12,7 @@ import asyncio
 import enum
 import socket
 import struct
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
@@ -20,6 +21,9 @@ from node.base.limits import MIB
 from node.cluster.rpc.errors import decode_error, encode_error
 
 MAX_UNSENT_BYTES = 64 * MIB  # a larger backlog closes the connection
+LARGE_RESPONSE_BYTES = (
+    1 * MIB
+)  # waits until the backlog is sent, because a few of them would exceed it
 
 Response = bytes | Awaitable[bytes]
 Handler = Callable[[bytes], Response]
@@ -57,6 +61,8 @@ class SocketChannel(asyncio.Protocol):
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._next_id = 0
         self._out: list[bytes] = []
+        self._large_responses: deque[tuple[int, bytes]] = deque()  # with their ids
+        self._is_writing_paused = False
         self._in = bytearray()
         self._tasks: set[asyncio.Future[bytes]] = set()
 
@@ -103,6 +109,20 @@ class SocketChannel(asyncio.Protocol):
         transport.write(b"".join(out))
         if transport.get_write_buffer_size() > MAX_UNSENT_BYTES:
             transport.abort()  # treat a process that does not read as exited
+        else:
+            self._send_large_response()
+
+    def _send_large_response(self) -> None:
+        if self._large_responses and not self._is_writing_paused and not self._out:
+            message_id, payload = self._large_responses.popleft()
+            self._queue_message(message_id, _FrameKind.RESPONSE, 0, payload)
+
+    def pause_writing(self) -> None:
+        self._is_writing_paused = True
+
+    def resume_writing(self) -> None:
+        self._is_writing_paused = False
+        self._send_large_response()
 
     # ---- receiving ------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -163,6 +183,9 @@ class SocketChannel(asyncio.Protocol):
             self._send_error(message_id, TargetFailed("the request was cancelled"))
         elif (error := done.exception()) is not None:
             self._send_error(message_id, error)
+        elif len(done.result()) > LARGE_RESPONSE_BYTES:
+            self._large_responses.append((message_id, done.result()))
+            self._send_large_response()
         else:
             self._queue_message(message_id, _FrameKind.RESPONSE, 0, done.result())
 

@@ -43,6 +43,18 @@ async def pair(*handlers: dict[int, object]) -> tuple[SocketChannel, SocketChann
 
 
 # ---- the channel -----------------------------------------------------------------------------------
+async def test_many_large_responses_at_once_do_not_close_the_channel() -> None:
+    async def respond(payload: bytes) -> bytes:
+        return payload * (8 * MIB)
+
+    here, there = await pair({}, {1: respond})
+    async with asyncio.timeout(LONG_S):
+        responses = await asyncio.gather(*(here.request(1, bytes([n])) for n in range(10)))
+    assert [(each[0], len(each)) for each in responses] == [(n, 8 * MIB) for n in range(10)]
+    here.close()
+    there.close()
+
+
 async def test_channel_handles_large_and_reordered_responses() -> None:
     first: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
