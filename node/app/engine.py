@@ -28,6 +28,7 @@ from node.app.builders.object_store import (
     build_vault_key_ring,
 )
 from node.app.builders.scheduler import build_scheduler, register_range_handlers
+from node.app.builders.standby import build_standby
 from node.app.core import ProcessCore
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.siblings import Siblings
@@ -128,6 +129,9 @@ class NodeEngine:
         self.cold, self.lifecycle = build_lifecycle_jobs(core, path, objects, endpoints, scheduler)
         self.cold.is_standby = scheduler.is_standby
         self.inventories = build_inventory_job(core, path, objects, scheduler)
+        self.standby = build_standby(
+            core, objects, path.documents, self.identity, scheduler.job("standby")
+        )
         self.resync_scans = ResyncScanStore(path.documents, core.clock)
         self.replication_reports = ReportStore(path.documents, endpoints.servers)
         self.migration = MigrationService(
@@ -227,6 +231,7 @@ class NodeEngine:
 
     async def stop(self) -> None:
         await self.runner.stop()
+        self.standby.close()
         await self.scheduler.executor.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ACCESS_LOG_FLUSH_S):

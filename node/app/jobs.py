@@ -36,7 +36,7 @@ def build_main_process_jobs(
     controls = engine.scheduler.controls
     rollback_check, pools = maintenance.rollback_check, maintenance.pools
     events, replication = maintenance.delivery, maintenance.replication
-    collisions = maintenance.collisions
+    collisions, standby = maintenance.collisions, engine.standby
     # A copy of the store has the original's rules, and must not change its remote data (decision 0068).
     is_copy = node.formation.bootstrap.finder.copies.lineage.is_copy
     engine.cold.may_change_targets = not is_copy
@@ -197,6 +197,16 @@ def build_main_process_jobs(
             "migration",
             maintenance.migration.run_once,
             on_primary(lambda: has_settings() and not node.takeover.not_ready_reason),
+        ),
+        PeriodicJob(
+            "standby-link",
+            standby.watch.run_once,
+            once_serving(lambda: not is_copy and standby.watch.is_due()),
+        ),
+        PeriodicJob(
+            "standby",
+            standby.follow_job.run_once,
+            once_serving(lambda: not is_copy and standby.follow_job.is_due()),
         ),
         make_periodic_job(
             "waiting-operations", maintenance.waiting.run_once, maintenance.waiting.is_due

@@ -30,6 +30,9 @@ class StandbyLink(msgspec.Struct, frozen=True, kw_only=True):
     switch_id: str = ""  # of the planned switch that is in progress, or that began this term
     # The store that began this term had every write that the former primary acknowledged before this time of its clock.
     fork_s: float = 0.0
+    has_handed_over: bool = (
+        False  # it became the standby by a planned switch, so it has sent everything
+    )
 
     @property
     def records_changes(self) -> bool:
@@ -71,9 +74,9 @@ class StandbyProgress(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""  # why it cannot follow, or cannot copy something, at the moment
     is_stopped: bool = False  # the primary was rolled back; `error` has the details
     not_covered: tuple[str, ...] = ()  # sentences: what a promotion would lack, with the remedy
-    retained: int = (
-        0  # keys with versions that the primary lacks, and whose retention has not ended
-    )
+    # Keys with versions that the primary lacks: they are locked, or no logged deletion explains their absence.
+    retained: int = 0
+    retained_names: tuple[str, ...] = ()  # the first few, as BUCKET/KEY
     unsent: int = 0  # entries in the standby's list of what it had not sent as the primary
 
 
@@ -116,3 +119,11 @@ class UnsentEntry(msgspec.Struct, frozen=True, kw_only=True):
     versions: int = 0
     size_bytes: int = 0
     modified_s: float = 0.0
+
+
+class PromotionPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """How a standby can become the primary now. Unless `is_planned`, `reason` says why only by a failover."""
+
+    is_planned: bool
+    reason: str = ""
+    status: StandbyStatus

@@ -10,7 +10,7 @@ from node.base.errors import PreconditionFailed
 from node.base.model.buckets import BucketInfo
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.standby import ALL_VERSIONS, Change, UnsentEntry, UnsentKind
-from node.base.model.versions import ENABLED, VERSIONING
+from node.base.model.versions import VERSIONING
 from node.services.backup.contents import BucketRecord
 from node.services.objects.store import ObjectStore
 from node.services.standby.key_copier import BucketReplaced, KeyCopier, KeyOutcome
@@ -36,8 +36,6 @@ class BucketOutcome(enum.Enum):
 
 
 class BucketCopier:
-    """No key of the bucket may be copied during a call."""
-
     def __init__(
         self, objects: ObjectStore, primary: PrimaryData, keys: KeyCopier, unsent: UnsentStore
     ) -> None:
@@ -46,14 +44,19 @@ class BucketCopier:
         self._keys = keys
         self._entries = unsent
 
-    async def sync(self, name: str, *, rejoin: Rejoin | None) -> BucketOutcome:
-        """Raises HoldfastError if it must be repeated."""
+    async def sync(
+        self, name: str, *, rejoin: Rejoin | None, may_delete: bool = True
+    ) -> BucketOutcome:
+        """Raises HoldfastError if it must be repeated. Without `may_delete`, a bucket that the primary lacks stays."""
         if not is_copied_bucket(name):
             return BucketOutcome.EQUAL
         info = await find_bucket(self._objects, name, fresh=True)
         wanted = (await self._primary.describe_bucket(DescribeBucket(name))).bucket
         is_in_log = rejoin is not None and (name, "") in rejoin.changed
-        is_kept = await self._entries.is_kept(name, "", deadline=new_deadline(self._objects))
+        deadline = new_deadline(self._objects)
+        is_kept = await self._entries.has(UnsentKind.KEPT, name, "", deadline=deadline)
+        if info is not None and not may_delete and (wanted and wanted.created_s) != info.created_s:
+            return BucketOutcome.UNSENT if is_kept else BucketOutcome.RETAINED
         if wanted is None and info is not None:
             is_late = rejoin is not None and info.created_s >= rejoin.fork_s
             return await self._remove(info, rejoin, is_unsent=is_kept or is_in_log or is_late)
@@ -108,15 +111,11 @@ class BucketCopier:
     ) -> BucketOutcome:
         # No client can remove these. Without them, the versions here would be out of reach or unprotected.
         lost = [n for n in (VERSIONING, OBJECT_LOCK) if n in info.settings.keys() - wanted.keys()]
-        is_retained = False
         if lost:
             await self._write_settings(info, {n: info.settings[n] for n in lost} | {**wanted})
             info = await self._objects.head_bucket(info.name, deadline=new_deadline(self._objects))
-            is_retained = KeyOutcome.RETAINED in await self._sync_local_keys(info.name, rejoin)
-        if is_retained:
-            protecting = {VERSIONING: ENABLED, OBJECT_LOCK: ""}
-            await self._write_settings(info, {**wanted} | protecting)
-            return BucketOutcome.RETAINED
+            if KeyOutcome.RETAINED in await self._sync_local_keys(info.name, rejoin):
+                return BucketOutcome.RETAINED
         is_changed = await self._write_settings(info, wanted)
         return BucketOutcome.CHANGED if is_changed else BucketOutcome.EQUAL
 

@@ -29,7 +29,7 @@ from node.services.standby.version_transfer import SHARED_RANGES, SourceVersion
 class KeyOutcome(enum.Enum):
     EQUAL = enum.auto()
     CHANGED = enum.auto()
-    RETAINED = enum.auto()  # it still differs, because this store protects a version
+    RETAINED = enum.auto()  # it still differs, because this store keeps a version
     UNSENT = enum.auto()  # it has an entry in the list of what this store had not sent
 
 
@@ -48,6 +48,7 @@ class _Run:
 
     change: Change
     is_logged: bool
+    may_delete: bool
     stays: Callable[[Record], bool] = lambda record: False
     is_changed: bool = False
     is_retained: bool = False
@@ -79,16 +80,26 @@ class KeyCopier:
         self._unsent = UnsentVersions(objects, self._windows, unsent, self._slots)
 
     async def sync(
-        self, change: Change, *, is_logged: bool, rejoin: Rejoin | None, may_keep: bool = True
+        self,
+        change: Change,
+        *,
+        is_logged: bool,
+        rejoin: Rejoin | None,
+        may_keep: bool = True,
+        may_delete: bool = True,
     ) -> KeyOutcome:
         """Raises HoldfastError if it must be repeated: BucketDiffers after the bucket has been copied.
 
         `is_logged` means that the primary's log has named the change. Without `may_keep`, unsent versions are moved
-        even if the primary does not use the key.
+        even if the primary does not use the key. Without `may_delete`, no version is deleted, or replaced by an older
+        one: the primary may have lost it.
         """
         if not is_copied_bucket(change.bucket):
             return KeyOutcome.EQUAL
-        run, rule = _Run(change, is_logged), UnsentRule(change.bucket, change.key, rejoin)
+        run, rule = (
+            _Run(change, is_logged, may_delete),
+            UnsentRule(change.bucket, change.key, rejoin),
+        )
         is_checked = False
         async for window in self._windows.compare(change):
             if not is_checked and (window.extra or rule.applies_to(window)):
@@ -137,7 +148,9 @@ class KeyCopier:
 
     async def _is_kept(self, change: Change) -> bool:
         deadline = new_deadline(self._objects)
-        return await self._entries.is_kept(change.bucket, change.key, deadline=deadline)
+        return await self._entries.has(
+            UnsentKind.KEPT, change.bucket, change.key, deadline=deadline
+        )
 
     async def _forget_kept(self, change: Change) -> None:
         deadline = new_deadline(self._objects)
@@ -159,6 +172,13 @@ class KeyCopier:
         for wanted in window.missing:
             replaced = window.find_replaced(wanted)
             extra = [one for one in extra if one is not replaced]
+            if (
+                replaced
+                and not run.may_delete
+                and replaced.record.mtime_ns > wanted.record.mtime_ns
+            ):
+                run.is_retained = True
+                continue
             clock = objects.cluster.clock
             source = SourceVersion(self._primary, name, wanted, clock, window.asked_at)
             try:
@@ -171,6 +191,9 @@ class KeyCopier:
                 run.error = error
         if run.error is not None:
             return  # an extra version may be the last one that can be read
+        if extra and not run.may_delete:
+            run.is_retained = True
+            return
         for one in extra:
             try:
                 await copier.delete(one)
