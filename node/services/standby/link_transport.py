@@ -234,10 +234,10 @@ class LinkEndpoint:
         if not self._links.is_known:
             raise Unavailable("the identities are not loaded yet")
         link = self._links.get_cached()
-        request = link and wire.open_request(link.secret, sealed)
+        request = wire.open_request(link.secret, sealed) if link else None
         if request is None:  # another node may have just stored the secret
             link = await self._read_link()
-            request = link and wire.open_request(link.secret, sealed)
+            request = wire.open_request(link.secret, sealed) if link else None
         if link is None or request is None:
             return Refusal.UNKNOWN_LINK
         response = Response()

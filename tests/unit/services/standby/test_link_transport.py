@@ -217,7 +217,7 @@ async def test_bad_urls_are_left_and_the_working_one_is_remembered(network: Netw
     urls = await network.find_closed_url(), await network.proxy(None), stranger
     with pytest.raises(Unavailable, match=r"cannot be reached \(connection refused\)"):
         await network.call(urls[0])
-    with pytest.raises(Unavailable, match="did not respond in time|no time was left"):
+    with pytest.raises(Unavailable, match=r"did not respond in time|no time was left"):
         await network.call(urls[1], timeout_s=0.05)
     network.transport = HttpTransport(Links(), CALLER, HttpClient().send, CLOCK)
     urls += (await network.serve(),)
