@@ -54,6 +54,8 @@ _EFFECTS = {
     "To prevent that, set HOLDFAST_REMOTE_BUCKET_OWNERS first",
     "replication/reports/": "Then run `holdfast replication verify` for that bucket",
     "replication/walks/": _RESYNC,
+    "standby/": "Then run `holdfast standby verify`. If it listed an unsent object, copy that object "
+    "first, because the comparison deletes it",
 }
 
 

@@ -15,6 +15,7 @@ from node.services.objects.store import ObjectStore
 from node.services.objects.version_names import is_null_version_sort_key
 from node.services.standby.key_messages import (
     BucketDiffers,
+    ChangedMeanwhile,
     DescribeKey,
     KeyState,
     PrimaryData,
@@ -144,6 +145,11 @@ class KeyWindows:
     async def _ask(self, info: BucketInfo, request: DescribeKey) -> tuple[float, KeyState]:
         asked_at = self._objects.cluster.clock.monotonic()
         state = await self._primary.describe_key(request)
+        if state.created_s != info.created_s and request.known:
+            # All versions will be deleted, so they must not be those of a newer bucket than the cached one.
+            now = await find_bucket(self._objects, info.name, fresh=True)
+            if now is None or now.created_s != info.created_s:
+                raise ChangedMeanwhile("another node has replaced the bucket meanwhile")
         if state.created_s is None:
             return asked_at, KeyState(until=request.until)
         if state.until != request.until and not is_in_range(

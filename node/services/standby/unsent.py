@@ -55,9 +55,8 @@ class UnsentStore:
         name, data = _name(entry.kind, entry.bucket, entry.key), msgspec.json.encode(entry)
         await self._documents.write(name, data, expected=None, deadline=deadline)
 
-    async def is_kept(self, bucket: str, key: str, *, deadline: float) -> bool:
-        name = _name(UnsentKind.KEPT, bucket, key)
-        return await self._documents.read(name, deadline=deadline) is not None
+    async def has(self, kind: UnsentKind, bucket: str, key: str, *, deadline: float) -> bool:
+        return await self._documents.read(_name(kind, bucket, key), deadline=deadline) is not None
 
     async def remove(self, kind: UnsentKind, bucket: str, key: str, *, deadline: float) -> None:
         await self._documents.delete(_name(kind, bucket, key), expected=None, deadline=deadline)

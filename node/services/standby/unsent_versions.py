@@ -114,7 +114,10 @@ class UnsentVersions:
             has_missing |= bool(window.missing)
             is_undone |= rule.is_in_log and _undoes_change(rule, window)
         # A logged change that left no version here was a deletion, unless the primary had received it.
-        is_undone |= rule.is_in_log and has_missing and not has_moved
+        if rule.is_in_log and has_missing and not has_moved:
+            is_undone |= not await self._entries.has(
+                UnsentKind.MOVED, rule.bucket, rule.key, deadline=new_deadline(self._objects)
+            )
         is_undone |= has_marker and not stays
         entries = [kept] if kept.versions else []
         if has_moved:

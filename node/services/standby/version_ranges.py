@@ -25,6 +25,7 @@ from node.services.standby.version_state import describe_version
 
 PAGE_VERSIONS = 250
 STEP_TIMEOUT_S = 30.0
+_FIRST_ROUND = 4  # a range with an end is usually short
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +92,7 @@ async def list_range(
     root = noncurrent_record_name(info.name, key, "")
     prefix = root + (after if until.startswith(after) else "")  # for a single version
     cursor: bytes | None = (root + after).encode()
+    size = min(limit, _FIRST_ROUND) if until else limit
     while cursor is not None and (not until or cursor < (root + until).encode()):
         if len(found) >= limit and len(seen) > 1:
             until = cursor.decode().removeprefix(root)
@@ -99,12 +101,13 @@ async def list_range(
             SYSTEM_BUCKET,
             prefix=prefix.encode(),
             after=cursor,
-            limit=max(limit - len(found), 2),
+            limit=size,
             with_records=True,
             markers=True,
             placed_by=(info.name, key),
             deadline=new_deadline(objects),
         )
+        size = min(size * 8, PAGE_VERSIONS)
         for record in map(decode_entry_record, entries):
             if version_id_or_null(record) not in seen:
                 seen.add(version_id_or_null(record))

@@ -24,6 +24,7 @@ DOCUMENT_WRITERS = {
     "replicated with the objects": "objects/object_lock",
     "ends with the cluster's sessions": "admin/revoked_sessions",
     "the trusted time, which a new cluster takes from its own clocks": "clock/keeper",
+    "what a former primary had not sent, which is about this store alone": "standby/unsent",
     "statistics": "identity/key_usage",
     "job settings, which depend on the hardware": "jobs/controls jobs/repair_pause",
     "progress and queues of the lost cluster's jobs": """
