@@ -321,7 +321,7 @@ class Standby(Struct, frozen=True, kw_only=True):
     complete_until_s: float = 0.0
     lag_s: float | None = None
     waiting_changes: int = 0
-    comparing_buckets: int = 0
+    comparing: bool = False
     compared_keys: int = 0
     verification: StandbyVerification | None = None
     error: str = ""

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from node.api.admin import models
-from node.app.status.problems.standby import list_standby_problems, name_peer
+from node.app.status.problems.standby import list_standby_problems, name_first_copy, name_peer
 from node.base.model.quantities import format_count, format_duration
 from node.base.model.standby import Role, StandbyStatus
 
@@ -31,7 +31,7 @@ def describe_standby(status: StandbyStatus) -> models.Standby:
         complete_until_s=progress.complete_until_s,
         lag_s=status.lag_s,
         waiting_changes=progress.waiting_changes,
-        comparing_buckets=progress.comparing_buckets,
+        comparing=bool(progress.comparing_buckets),
         compared_keys=progress.compared_keys,
         verification=models.StandbyVerification(**asdict(found)) if found else None,
         error=progress.error,
@@ -88,7 +88,7 @@ def _describe_contact(status: StandbyStatus) -> str:
 
 def _describe_lag(status: StandbyStatus) -> str:
     if status.lag_s is None:
-        return "unknown until the first copy is complete"
+        return f"unknown until {name_first_copy(status)} has ended"
     waiting = status.progress.waiting_changes
     text = f"{format_duration(status.lag_s)}; the standby has every write that is older"
     return f"{text}, and {format_count(waiting, 'change')} to copy" if waiting else text
@@ -100,6 +100,5 @@ def _describe_verification(status: StandbyStatus) -> str:
         age = format_duration(max(status.now_s - found.finished_s, 0.0))
         text = f"{age} ago: {format_count(found.keys, 'key')} compared, {found.corrected:,} copied or corrected"
     if progress.comparing_buckets:
-        keys = format_count(progress.compared_keys, "key")
-        text += f"; comparing now: {keys} done, {format_count(progress.comparing_buckets, 'bucket')} left"
+        text += f"; a comparison is running: {format_count(progress.compared_keys, 'key')} so far"
     return text

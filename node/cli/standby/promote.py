@@ -61,16 +61,31 @@ def _switch(api: AdminApi, status: responses.Standby, yes: bool) -> None:
 
 def _fail_over(api: AdminApi, plan: responses.PromotionPlan, yes: bool, force: bool) -> None:
     status = plan.status
-    reason = plan.reason.removesuffix(".") or "you added --force, although the primary responds"
-    print_line(f"Failover: {reason}.")
-    if status.lag_s is None:
+    if plan.planned:
+        print_line(
+            "Failover, because of --force. The primary responds, so a planned switch would lose nothing."
+        )
+    else:
+        print_line(
+            f"Failover, because a planned switch is impossible: {plan.reason.removesuffix('.')}."
+        )
+    if status.lag_s is None and status.term > 1:
+        print_line(
+            f"This store was the primary until {format_time(status.since_s)}, and has not caught up since."
+        )
+        print_line(
+            "Any write that the other store has accepted as the primary may be missing here."
+        )
+    elif status.lag_s is None:
         print_line("The first copy is not complete, so any object may be missing here.")
     else:
         when = f"{format_time(status.complete_until_s)}, {format_duration(status.lag_s)} ago"
         print_line(f"This store has every write that the primary acknowledged before {when}.")
         print_line("Later uploads, deletions and changes of users or settings may be missing.")
     _print_gaps(status)
-    print_line("If the old primary still runs, it accepts writes until it learns of this promotion.")
+    print_line(
+        "If the old primary still runs, it accepts writes until it learns of this promotion."
+    )
     if status.lag_s is None and not force:
         refuse("To promote an incomplete copy, add --force.")
     confirm("Fail over to this store?", yes)

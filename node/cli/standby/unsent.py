@@ -37,14 +37,16 @@ def show_unsent(
     if discard:
         _discard(api, yes)
         return
-    pages = api.iter_pages("/standby/unsent")
+    status, pages = read_status(api), api.iter_pages("/standby/unsent")
     rows = [row for page in pages for row in get_response_list(page, "entries")]
     if as_json:
         print_json({"entries": rows})
     elif entries := decode_response(list[responses.UnsentWrite], rows):
         _print_entries(entries)
     else:
-        _print_empty_list(read_status(api))
+        _print_empty_list(status)
+    if status.role == "standby" and status.lag_s is None:
+        print_line("The list may be incomplete: run `holdfast standby --wait` first.", err=True)
 
 
 def name_entry(entry: responses.UnsentWrite) -> str:
@@ -73,11 +75,7 @@ def _print_entries(entries: Iterable[responses.UnsentWrite]) -> None:
 
 def _print_empty_list(status: responses.Standby) -> None:
     print_line("This store keeps no unsent writes.")
-    if status.role == "standby" and status.lag_s is None:
-        print_line(
-            "It is still comparing itself with the primary: run `holdfast standby --wait` first."
-        )
-    elif status.unsent:
+    if status.unsent:
         print_line(f"The standby keeps {status.unsent:,}: run this command there.")
 
 
@@ -87,7 +85,7 @@ def _discard(api: AdminApi, yes: bool) -> None:
         _print_empty_list(status)
         return
     writes = format_count(status.own_unsent, "unsent write")
-    print_line(f"This deletes {writes} for good. The other store does not have them.")
+    print_line(f"This deletes the list of {writes} and their objects. You cannot get them back.")
     confirm("Delete them?", yes)
     while decode_response(responses.DiscardResult, send_command(api, "DELETE", "/unsent")).more:
         pass

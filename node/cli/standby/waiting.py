@@ -33,7 +33,7 @@ def wait_for(
 ) -> responses.Standby:
     """Polls until `is_done`, and prints progress. Raises RequestFailed with the reason for giving up."""
     began = printed_at = healthy_at = time.monotonic()
-    fault = ""
+    fault = printed = ""
     while not is_done(status):
         _require_following(status)
         now, fault = time.monotonic(), fault or _describe_fault(status)
@@ -47,9 +47,9 @@ def wait_for(
             raise RequestFailed(
                 f"stopped waiting after {waited}, but the stores continue: {progress}"
             )
-        if now - printed_at >= _PRINT_INTERVAL_S:
+        if progress != printed and now - printed_at >= _PRINT_INTERVAL_S:
             print_line(f"  waiting: {progress}", err=True)
-            printed_at = now
+            printed, printed_at = progress, now
         time.sleep(POLL_S)
         try:
             before, status, fault = status, read_status(api), ""
@@ -82,10 +82,11 @@ def _describe_fault(status: responses.Standby) -> str:
 
 
 def _describe_progress(status: responses.Standby) -> str:
-    parts = ["first copy" if status.lag_s is None else f"{format_duration(status.lag_s)} behind"]
-    if status.comparing_buckets:
+    parts = [
+        "not complete yet" if status.lag_s is None else f"{format_duration(status.lag_s)} behind"
+    ]
+    if status.comparing:
         parts.append(f"{format_count(status.compared_keys, 'key')} compared")
-        parts.append(f"{format_count(status.comparing_buckets, 'bucket')} left")
     if status.waiting_changes:
         parts.append(f"{format_count(status.waiting_changes, 'change')} to copy")
     return ", ".join(parts)

@@ -78,7 +78,9 @@ CODES = {
     "StandbyLagging": Definition("warning", "see `holdfast standby`, and `holdfast status` on both stores"),
     "StandbyUnverified": Definition("warning", "run `holdfast standby verify`"),
     "StandbyUnsentWrites": Definition(
-        "warning", "on that store, save what you need from `holdfast standby unsent`, and then add --discard"
+        "warning",
+        "on the former primary, list them with `holdfast standby unsent`, save what you need, and then run "
+        "`holdfast standby unsent --discard`",
     ),
     "StandbyCopying": Definition("info", "`holdfast standby --wait` shows the progress", needs_action=False),
     "StandbyNotCovered": Definition("info", "correct that before you promote the standby", needs_action=False),

@@ -43,7 +43,7 @@ class Standby(ApiModel):
 
     The standby has every write that the primary acknowledged before `complete_until_s`, which is 0 until the first
     copy is complete. All times are Unix times of this store's clock. `unsent` counts the entries in the standby's list
-    of unsent writes, and `own_unsent` those in this store's. `summary` and `details` are for display only.
+    of unsent writes, and `own_unsent` those in this store's. `summary`, `details` and `actions` are for display.
     """
 
     now_s: float
@@ -57,7 +57,7 @@ class Standby(ApiModel):
     complete_until_s: float = 0.0
     lag_s: float | None = None
     waiting_changes: int = 0
-    comparing_buckets: int = 0
+    comparing: bool = False
     compared_keys: int = 0
     verification: StandbyVerification | None = None
     error: str = ""

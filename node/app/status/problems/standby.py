@@ -18,9 +18,18 @@ _REMEDY_AT_STANDBY = (
 )
 
 
+def _name_peer_role(status: StandbyStatus) -> str:
+    return "primary" if status.role is Role.STANDBY else "standby"
+
+
 def name_peer(status: StandbyStatus) -> str:
-    role = "primary" if status.role is Role.STANDBY else "standby"
+    role = _name_peer_role(status)
     return f"the {role} at {status.peer_urls[0]}" if status.peer_urls else f"the {role}"
+
+
+def name_first_copy(status: StandbyStatus) -> str:
+    """A former primary has most of the data, but its lag is unknown too until it has compared all of it."""
+    return "the comparison after the change of roles" if status.term > 1 else "the first copy"
 
 
 def list_standby_problems(status: StandbyStatus) -> Iterator[Problem]:
@@ -54,19 +63,24 @@ def _find_fault(status: StandbyStatus) -> Problem | None:
     """Returns only the first cause, because each one leads to those after it."""
     progress, now_s, lag_s = status.progress, status.now_s, status.lag_s
     if progress.is_stopped:
-        summary = f"the standby has stopped following: {progress.error}"
-        return make_problem("StandbyStopped", "", summary)
+        return make_problem("StandbyStopped", "", progress.error)
     silent_s = now_s - (status.contact_s or status.since_s)
     if silent_s > LINK_GRACE_S:
-        cause = f" ({status.contact_error.removesuffix('.')})" if status.contact_error else ""
-        summary = f"no contact with {name_peer(status)} for {format_duration(silent_s)}{cause}"
+        cause = f": {status.contact_error}" if status.contact_error else ""
+        summary = (
+            f"no contact with the {_name_peer_role(status)} for {format_duration(silent_s)}{cause}"
+        )
         remedy = _REMEDY_AT_STANDBY if status.role is Role.STANDBY else ""
         return make_problem("StandbyLinkDown", "", summary, remedy)
     behind_s = now_s - status.since_s if lag_s is None else lag_s
     if progress.error and behind_s > LINK_GRACE_S:
         return make_problem("StandbyLagging", "", f"the standby cannot copy: {progress.error}")
     if lag_s is None:
-        return make_problem("StandbyCopying", "", "the standby's first copy is not complete yet")
+        return make_problem(
+            "StandbyCopying",
+            "",
+            f"the standby is not complete until {name_first_copy(status)} has ended",
+        )
     if lag_s > MAX_LAG_S:
         summary = f"the standby is {format_duration(lag_s)} behind the primary"
         return make_problem("StandbyLagging", "", summary)
