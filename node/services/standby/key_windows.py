@@ -9,10 +9,9 @@ from node.base.errors import TargetFailed
 from node.base.model.buckets import BucketInfo
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.standby import ALL_VERSIONS, Change
-from node.base.model.versions import NULL, VERSIONING, sort_key_of
+from node.base.model.versions import NULL, NULL_SORT_KEY, VERSIONING, sort_key_of
 from node.base.protocol.record import Record
 from node.services.objects.store import ObjectStore
-from node.services.objects.version_names import is_null_version_sort_key
 from node.services.standby.key_messages import (
     BucketDiffers,
     ChangedMeanwhile,
@@ -84,27 +83,38 @@ class KeyWindows:
             if state.exists:
                 raise BucketDiffers(f"the bucket {change.bucket} has not been copied yet")
             return
-        after = until = floor = ""
-        limit = PAGE_VERSIONS if change.version else _FIRST_VERSIONS
-        if change.version not in ("", ALL_VERSIONS) and VERSIONING in info.settings:
-            after, until = change.version[:-1], change.version
+        current = await self._read_current(change)
+        version = change.version
+        # A write without versioning is logged only as one of the current record, which newer versions may cover.
+        if current is not None and not current.version_id and NULL_SORT_KEY not in current.system:
+            version = ALL_VERSIONS
+        after = until = ""
+        if version not in ("", ALL_VERSIONS) and VERSIONING in info.settings:
+            after, until = version[:-1], version
+        floor = sort_key_of(current) if current is not None and not version else ""
+        limit = PAGE_VERSIONS if version else _FIRST_VERSIONS
         while True:
-            window = await self._compare_range(info, change.key, (after, until), limit)
-            if not change.version and not after and window.current is not None:
-                floor = sort_key_of(window.current)
+            window = await self._compare_range(info, change.key, current, (after, until), limit)
             yield window
             reached, versions = window.primary.until, window.primary.versions
-            if reached == until or (
-                floor and versions and sort_key_of(versions[-1].record) > floor
-            ):
+            has_older = bool(floor and versions) and sort_key_of(versions[-1].record) > floor
+            if reached == until or has_older:
                 return
             after, limit = reached, min(limit * 8, PAGE_VERSIONS)
+            current = await self._read_current(change)
+
+    async def _read_current(self, change: Change) -> Record | None:
+        return version_in(await find_current(self._objects, change.bucket, change.key))
 
     async def _compare_range(
-        self, info: BucketInfo, key: str, bounds: tuple[str, str], limit: int
+        self,
+        info: BucketInfo,
+        key: str,
+        current: Record | None,
+        bounds: tuple[str, str],
+        limit: int,
     ) -> Window:
         objects, after = self._objects, bounds[0]
-        current = version_in(await find_current(objects, info.name, key))
         listed, until = await list_range(objects, info, key, current, bounds, limit)
         stored = await read_locks(objects, info, [(key, record) for record in listed])
         request = DescribeKey(
@@ -116,20 +126,15 @@ class KeyWindows:
             known={sort_key_of(record): digest_data(record) for record in listed},
         )
         asked_at, state = await self._ask(info, request)
-        ours = [one for one in stored if is_in_range(sort_key_of(one.record), after, state.until)]
+        ours = _select_range(stored, after, state.until)
         # A key has one null version, so a new one displaces the old one from wherever that is.
-        if (
-            current
-            and VERSIONING in info.settings
-            and _has_null(state)
-            and not _includes_null(ours)
-        ):
+        if current and VERSIONING in info.settings and _brings_null(state, ours):
             deadline = new_deadline(objects)
             if null := await objects.find_version(info.name, key, NULL, deadline=deadline):
                 old = await read_locks(objects, info, [(key, null)])
                 asked_at, state = await self._ask(info, request)
-                ours = [s for s in stored if is_in_range(sort_key_of(s.record), after, state.until)]
-                ours += old if _has_null(state) and not _includes_null(ours) else []
+                ours = _select_range(stored, after, state.until)
+                ours += old if _brings_null(state, ours) else []
         theirs = {digest_data(one.record): one for one in reversed(state.versions)}
         here = {digest_data(one.record): one for one in sorted(ours, key=_order, reverse=True)}
         return Window(
@@ -177,9 +182,10 @@ def _order(one: StoredVersion) -> str:
     return sort_key_of(one.record)
 
 
-def _has_null(state: KeyState) -> bool:
-    return any(not one.record.version_id for one in state.versions)
+def _select_range(versions: list[StoredVersion], after: str, until: str) -> list[StoredVersion]:
+    return [one for one in versions if is_in_range(_order(one), after, until)]
 
 
-def _includes_null(versions: list[StoredVersion]) -> bool:
-    return any(is_null_version_sort_key(_order(one)) for one in versions)
+def _brings_null(state: KeyState, ours: list[StoredVersion]) -> bool:
+    has_null = any(not one.record.version_id for one in state.versions)
+    return has_null and all(one.record.version_id for one in ours)
