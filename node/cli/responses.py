@@ -328,6 +328,7 @@ class Standby(Struct, frozen=True, kw_only=True):
     stopped: bool = False
     not_covered: tuple[str, ...] = ()
     retained: int = 0
+    retained_names: tuple[str, ...] = ()
     unsent: int = 0
     own_unsent: int = 0
     summary: str = ""

@@ -32,7 +32,7 @@ def call(page: Page, path: str) -> dict[str, str]:
 def test_a_former_primary_shows_the_banner_and_its_unsent_writes(
     world: DevCluster, visit: Visit
 ) -> None:
-    page, s3 = visit("/standby"), world.client()
+    page, s3 = visit("/cluster/standby"), world.client()
     expect(page.get_by_text("This store has no standby.")).to_be_visible()
     s3.create_bucket(Bucket="photos")
     with Servers() as servers:
@@ -47,8 +47,8 @@ def test_a_former_primary_shows_the_banner_and_its_unsent_writes(
         other.command("standby", "promote", "--force", "--yes")
         other.command("jobs", "resume", "standby")
         expect(page.get_by_role("row", name="photos/late.jpg")).to_be_visible()
-        for path in ("/buckets", "/buckets/photos", "/users", "/cluster", "/standby"):
+        for path in ("/buckets", "/buckets/photos", "/users", "/cluster", "/cluster/standby"):
             page.goto(path)
             expect(page.locator("#standby-note")).to_contain_text(other.url)
         check_access(page)
-        check_access(visit("/standby", width=360, dark_mode=True))
+        check_access(visit("/cluster/standby", width=360, dark_mode=True))

@@ -8,7 +8,12 @@ from typing import Any
 from msgspec.structs import asdict
 
 from node.api.admin import models
-from node.app.status.problems.standby import list_standby_problems, name_first_copy, name_peer
+from node.app.status.problems.standby import (
+    describe_retained,
+    list_standby_problems,
+    name_first_copy,
+    name_peer,
+)
 from node.base.model.quantities import format_count, format_duration
 from node.base.model.standby import Role, StandbyStatus
 
@@ -31,13 +36,14 @@ def describe_standby(status: StandbyStatus) -> models.Standby:
         complete_until_s=progress.complete_until_s,
         lag_s=status.lag_s,
         waiting_changes=progress.waiting_changes,
-        comparing=bool(progress.comparing_buckets),
+        comparing=bool(progress.comparisons),
         compared_keys=progress.compared_keys,
         verification=models.StandbyVerification(**asdict(found)) if found else None,
         error=progress.error,
         stopped=progress.is_stopped,
         not_covered=progress.not_covered,
         retained=progress.retained,
+        retained_names=progress.retained_names,
         unsent=progress.unsent,
         own_unsent=status.own_unsent,
         summary=_summarize(status),
@@ -71,8 +77,7 @@ def _list_details(status: StandbyStatus) -> Iterator[tuple[str, str]]:
         yield from (("not covered", gap) for gap in progress.not_covered)
         yield "never copied", _NEVER_COPIED
         if progress.retained:
-            keys = format_count(progress.retained, "key")
-            yield "retained", f"locked versions of {keys} that the primary has deleted"
+            yield "retained", describe_retained(status)
         if progress.unsent and status.role is not Role.STANDBY:
             yield "unsent", f"{format_count(progress.unsent, 'write')}, kept at the standby"
     if status.own_unsent:
@@ -99,6 +104,6 @@ def _describe_verification(status: StandbyStatus) -> str:
     if found := progress.verification:
         age = format_duration(max(status.now_s - found.finished_s, 0.0))
         text = f"{age} ago: {format_count(found.keys, 'key')} compared, {found.corrected:,} copied or corrected"
-    if progress.comparing_buckets:
+    if progress.comparisons:
         text += f"; a comparison is running: {format_count(progress.compared_keys, 'key')} so far"
     return text

@@ -84,7 +84,11 @@ CODES = {
     ),
     "StandbyCopying": Definition("info", "`holdfast standby --wait` shows the progress", needs_action=False),
     "StandbyNotCovered": Definition("info", "correct that before you promote the standby", needs_action=False),
-    "StandbyRetained": Definition("info", "they are deleted when their locks end", needs_action=False),
+    "StandbyRetained": Definition(
+        "warning",
+        "if the primary has lost them, copy them back from the standby. Otherwise delete them at the primary again, "
+        "once no lock protects them. Then run `holdfast standby verify`",
+    ),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"

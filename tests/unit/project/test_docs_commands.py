@@ -28,7 +28,7 @@ OFFLINE = ("plan", "export", "chaos list", "chaos validate")
 # botocore has no model of `aws s3`, which belongs to the AWS CLI.
 AWS_S3 = {
     "mb": set(),
-    "cp": set(),
+    "cp": {"--endpoint-url"},
     "ls": set(),
     "website": {"--index-document", "--error-document"},
 }

@@ -64,6 +64,7 @@ class Standby(ApiModel):
     stopped: bool = False
     not_covered: tuple[str, ...] = ()
     retained: int = 0
+    retained_names: tuple[str, ...] = ()
     unsent: int = 0
     own_unsent: int = 0
     summary: str = ""

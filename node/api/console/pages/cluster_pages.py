@@ -25,7 +25,7 @@ NAVIGATION = (
     MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
     MenuEntry(group="Cluster", title="Jobs", path="/jobs", icon="refresh", action="admin:ListJobs"),
     MenuEntry(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
-    MenuEntry(group="Cluster", title="Standby", path="/standby", icon="copy", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Standby", path="/cluster/standby", icon="copy", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
 )  # fmt: skip
 _REPLICATED = 20  # buckets shown; each needs its own status query
@@ -44,7 +44,9 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
     _add_auto_refresh_page(router, pages, "jobs", "ListJobs", _load_jobs_page)
     _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
-    _add_auto_refresh_page(router, pages, "standby", "GetCluster", _load_standby_page)
+    _add_auto_refresh_page(
+        router, pages, "cluster/standby", "GetCluster", _load_standby_page, template_name="standby"
+    )
     _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
 

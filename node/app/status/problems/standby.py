@@ -48,11 +48,13 @@ def list_standby_problems(status: StandbyStatus) -> Iterator[Problem]:
     for gap in progress.not_covered:
         yield make_problem("StandbyNotCovered", "", f"the standby does not cover everything: {gap}")
     if progress.retained:
-        summary = (
-            f"the standby keeps versions of {format_count(progress.retained, 'key')} that the "
-            "primary has deleted, because they are locked"
-        )
-        yield make_problem("StandbyRetained", "", summary)
+        yield make_problem("StandbyRetained", "", f"the standby keeps {describe_retained(status)}")
+
+
+def describe_retained(status: StandbyStatus) -> str:
+    count, names = status.progress.retained, status.progress.retained_names
+    examples = f": {', '.join(names)}{' and others' * (count > len(names))}" if names else ""
+    return f"versions of {format_count(count, 'key')} that the primary lacks{examples}"
 
 
 def _count_unsent(count: int) -> str:

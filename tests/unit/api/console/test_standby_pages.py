@@ -34,7 +34,7 @@ async def test_only_a_standby_has_the_banner_and_only_after_the_login(role: Role
     console = Console()
     console.view.link = make_status(role)
     root = await console.logged_in()
-    for path in ("/buckets", "/cluster", "/users", "/standby"):
+    for path in ("/buckets", "/cluster", "/users", "/cluster/standby"):
         assert ('id="standby-note"' in (await root.get(path)).text) == (role is Role.STANDBY)
     assert PEER_URL not in (await console.client().get("/login")).text
 
@@ -44,7 +44,7 @@ async def test_only_root_sees_the_names_of_unsent_writes() -> None:
     console.view.link = make_status(own_unsent=1)
     console.view.unsent = [models.UnsentWrite(kind="kept", bucket="photos", key="private")]
     root, admin = await console.logged_in(), await user(console, "ann", allow("*"))
-    pages = [(await each.get("/standby")).text for each in (root, admin)]
+    pages = [(await each.get("/cluster/standby")).text for each in (root, admin)]
     assert [("1 write" in page, "photos/private" in page) for page in pages] == [
         (True, True),
         (True, False),

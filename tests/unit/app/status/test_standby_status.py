@@ -35,7 +35,7 @@ OLD = Verification(started_s=NOW_S - 200_000, finished_s=NOW_S - 190_000, keys=1
         ({"verification": OLD}, "StandbyUnverified", True),
         ({"own_unsent": 2, "unsent": 0}, "StandbyUnsentWrites", True),
         ({"not_covered": ("a webhook",)}, "StandbyNotCovered", False),
-        ({"retained": 1}, "StandbyRetained", False),
+        ({"retained": 2, "retained_names": ("photos/a",)}, "StandbyRetained", True),
     ],
     ids=str,
 )
