@@ -40,6 +40,25 @@ def create_versioned(s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
 
 
+class LinkedClient:
+    """Writes to a primary, and reads at its standby once that has caught up."""
+
+    def __init__(self, primary, standby):
+        self._primary, self._standby, self._is_behind = primary, standby, False
+
+    def __getattr__(self, name):
+        if not name.startswith(("get_", "head_", "list_")):
+            self._is_behind = True
+            return getattr(self._primary.s3, name)
+        self.catch_up()
+        return getattr(self._standby.s3, name)
+
+    def catch_up(self):
+        if self._is_behind:
+            self._standby.command("standby", "--wait")
+            self._is_behind = False
+
+
 class Store:
     """A node with four drives, and `far`, its remote target. `expected` is what clients must read."""
 
@@ -74,6 +93,16 @@ class Store:
             node.command("migrate", "pause", bucket)
         node.command("jobs", "resume", "migration")
 
+    @property
+    def is_standby(self):
+        return isinstance(self.s3, LinkedClient)
+
+    def start_other_site(self):
+        """Returns an empty store with the same settings."""
+        names = ("HOLDFAST_REPLICATION_TARGETS", "HOLDFAST_STORAGE_CLASSES")
+        settings = {name: self.node.env[name] for name in names}
+        return Holdfast(self.servers, "site", HOLDFAST_COMPATIBILITY="minio", **settings)
+
     def fill(self, s3, bucket, source=""):
         """`source` is the bucket's name at `s3`, if that differs."""
         create_versioned(s3, source or bucket)
@@ -102,6 +131,8 @@ class Store:
 
     def ask(self, *words):
         """Runs a command that may be refused."""
+        if self.is_standby:
+            self.s3.catch_up()
         try:
             return self.node.command(*words)
         except AssertionError as error:
@@ -154,6 +185,7 @@ class Store:
     def restore(self, bucket):
         self.fill(self.far.s3, bucket)
         backup = (f"{bucket}.backup", *BACKUP[1:])
+        (self.servers.dir / backup[0]).unlink(missing_ok=True)  # of an attempt that was refused
         self.far.command("backup", "create", *backup)
         self.ask("backup", "restore", *backup)
         self.ask("migrate", "start", "far", bucket, "--objects-only", "--paused")
@@ -211,6 +243,21 @@ def hold_unfinalized_upgrade(store):
     store.node.command("upgrade", "finalize", "--yes")
 
 
+def hold_standby(store):
+    """The primary's jobs are paused, so only the standby could do their work."""
+    primary = store.start_other_site()
+    for job in ("lifecycle", "inventory", "replication", "resync"):
+        primary.command("jobs", "pause", job)
+    token = json.loads(primary.command("standby", "invite", "--json"))["token"]
+    store.node.command("standby", "follow", token)
+    store.s3 = store.clients[0] = LinkedClient(primary, store.node)
+    store.fill(store.s3, BUCKET)
+    store.s3.catch_up()
+    yield lambda: store.fetch("standby")["role"] == "standby"
+    store.node.command("standby", "promote", "--yes")
+    store.s3 = store.clients[0] = store.node.s3
+
+
 STATES = {
     State.TAKEOVER: hold_migration,
     State.LIVE_MIGRATION: hold_live_migration,
@@ -219,6 +266,7 @@ STATES = {
     State.REBUILD: hold_rebuild,
     State.COLD_DATA: hold_cold_data,
     State.UNFINALIZED_UPGRADE: hold_unfinalized_upgrade,
+    State.STANDBY: hold_standby,
 }
 
 
@@ -283,7 +331,8 @@ def _run_job_on_both_buckets(store, configure, is_done):
         store.fill(store.s3, WITNESS)
     for bucket in (BUCKET, WITNESS):
         configure(bucket)
-    until("the job", lambda: is_done(WITNESS), step_s=0.3)
+    if not store.is_standby:  # where the job waits for every bucket
+        until("the job", lambda: is_done(WITNESS), step_s=0.3)
     return lambda: is_done(BUCKET)
 
 
@@ -371,11 +420,12 @@ def back_up(store):
 
 
 def rewind(store):
-    moment = datetime.now(UTC).isoformat()
-    store.s3.put_object(Bucket=BUCKET, Key="rewound/new")
-    store.s3.put_object(Bucket=BUCKET, Key="rewound/k", Body=b"a mistake")
-    store.expected[BUCKET, "rewound/new"] = None
+    moment, earlier = datetime.now(UTC).isoformat(), store.expected[BUCKET, "rewound/k"]
+    new = f"rewound/{os.urandom(4).hex()}"
+    for key in (new, "rewound/k"):
+        store.put(BUCKET, key)
     store.ask("bucket", "rewind", BUCKET, "--to", moment, "--prefix", "rewound/")
+    store.expected |= {(BUCKET, new): None, (BUCKET, "rewound/k"): earlier}
     return lambda: read(store.s3, BUCKET, "rewound/k") == store.expected[BUCKET, "rewound/k"]
 
 
@@ -389,6 +439,18 @@ def scrub(store):
         return all((each["finished_s"] or 0) >= began_s and not each["running"] for each in drives)
 
     return is_done
+
+
+def copy_to_standby(store):
+    """The store becomes a primary, unless it is the standby."""
+    standby = store.node
+    if not store.is_standby:
+        token = json.loads(store.ask("standby", "invite", "--json"))["token"]
+        standby = store.start_other_site()
+        standby.command("standby", "follow", token)
+    store.put(BUCKET, "copied/k")
+    standby.command("standby", "--wait")
+    return lambda: read(standby.s3, BUCKET, "copied/k") == store.expected[BUCKET, "copied/k"]
 
 
 def scan(store):
@@ -412,5 +474,6 @@ OPERATIONS = {
     Operation.JOIN: join,
     Operation.DRIVE_REPLACEMENT: replace_a_disk,
     Operation.SCRUB: scrub,
+    Operation.STANDBY: copy_to_standby,
     Operation.UPKEEP: scan,
 }

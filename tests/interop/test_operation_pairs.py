@@ -15,6 +15,7 @@ ALONE = (
     Operation.FINALIZE,
     Operation.JOIN,
     Operation.DRIVE_REPLACEMENT,
+    Operation.STANDBY,
 )
 GROUPS = {each.name.lower(): [each] for each in ALONE}
 GROUPS["others"] = [each for each in Operation if each not in ALONE]
@@ -31,11 +32,13 @@ MAY_END = PAUSED | {
 }
 # Before finalizing, a layout changes only by pools of several nodes. tests/sim/test_sim_upgrade.py has this cell.
 SIMULATED = ("finalize", State.LAYOUT_CHANGE)
+# Only an empty store whose upgrade is finalized can become a standby.
+IMPOSSIBLE = (("takeover", State.STANDBY), ("finalize", State.STANDBY))
 CASES = [
     pytest.param(group, state, id=f"{group}-{state.name.lower()}")
     for state in State
     for group in GROUPS
-    if (group, state) != SIMULATED
+    if (group, state) not in (SIMULATED, *IMPOSSIBLE)
 ]
 
 
@@ -58,8 +61,10 @@ def begin(store, operation, state):
     """Returns the check that the operation is done, or None if it was refused."""
     outcome, obstacle = RULES[operation, state].outcome, find_obstacle(operation, state)
     if outcome is Outcome.REFUSED:
+        buckets = {bucket for bucket, _ in store.expected}
         with pytest.raises(Refused) as refusal:
             OPERATIONS[operation](store)
+        store.expected = {name: body for name, body in store.expected.items() if name[0] in buckets}
         assert str(obstacle) in str(refusal.value)
         return None
     is_done = OPERATIONS[operation](store)

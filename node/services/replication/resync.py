@@ -15,6 +15,7 @@ it ends with a pass that began after the migration.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from functools import partial
 from itertools import islice
 
@@ -24,6 +25,7 @@ from node.base.config.feature_levels import RANGE_COMPARISON
 from node.base.errors import DeadlineExceeded, HoldfastError, NoSuchBucket, Shed
 from node.base.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.base.model.buckets import BucketInfo
+from node.base.model.copy_coverage import get_enabled_rules
 from node.base.model.operation_pairs import Operation, must_wait
 from node.base.model.replication import REPLICATION, ResyncProgress
 from node.base.model.replication_findings import DestinationReport, Findings
@@ -108,6 +110,8 @@ class ResyncJob:
         self._queuer = KeyQueuer(objects, log)
         self.monitor = ReportMonitor(reports, objects.buckets, lister, self._clock)
         self._next_run_at = self._searches_at = 0.0
+        self.get_promotion_s: Callable[[], float] = lambda: 0.0  # 0 if the store was no standby
+        self._scanned_promotion_s = 0.0
         self._request_count = -1  # when the scans were last listed
         self._finished: dict[
             str, tuple[int, float]
@@ -135,6 +139,10 @@ class ResyncJob:
             return
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
+            if self._cluster.is_leader() and not self._job.paused:
+                await (
+                    self._start_scans_after_promotion()
+                )  # first: it skips buckets with a newer scan
             await store_delivery_failures(self._objects, self._scans, self._reports)
             if not self._cluster.is_leader():
                 self._request_count = -1
@@ -160,6 +168,20 @@ class ResyncJob:
         self._pauses.pop(bucket, None)
         self._shortest_queues.pop(bucket, None)
         self._track(bucket).finish()
+
+    async def _start_scans_after_promotion(self) -> None:
+        """A standby has copied the rules and the pending versions, but not the primary's queue or scans."""
+        promotion_s = self.get_promotion_s()
+        if promotion_s <= self._scanned_promotion_s:
+            return
+        for bucket in await list_buckets_with_setting(self._objects, REPLICATION):
+            async with self._job.step():
+                info, deadline = await self._get_replicated_bucket(bucket), self._new_deadline()
+                scan = await self._scans.read(bucket, deadline=deadline)
+                if info is not None and scan.begun_s < promotion_s:
+                    existing = any(rule.existing for rule in get_enabled_rules(info.settings))
+                    await self._scans.start_scan(bucket, everything=existing, deadline=deadline)
+        self._scanned_promotion_s = promotion_s
 
     async def _start_initial_scans(self) -> None:
         now = self._clock.monotonic()

@@ -83,6 +83,11 @@ class WriteGate:
         link = self.links.get_cached()
         return link is not None and link.role is not Role.PRIMARY
 
+    def get_promotion_s(self) -> float:
+        """Returns when this store became the primary by a promotion, or 0."""
+        link = self.links.get_cached()
+        return link.since_s if link and link.role is Role.PRIMARY and link.term > 1 else 0.0
+
     # ---- requests ----
     def open_request(self) -> ChangeRequest:
         """Makes the running task a changing request. Close the result when the request ends."""
