@@ -30,9 +30,14 @@ class StandbyLink(msgspec.Struct, frozen=True, kw_only=True):
     switch_id: str = ""  # of the planned switch that is in progress, or that began this term
     # The store that began this term had every write that the former primary acknowledged before this time of its clock.
     fork_s: float = 0.0
-    has_handed_over: bool = (
-        False  # it became the standby by a planned switch, so it has sent everything
-    )
+    # It became the standby by a planned switch, so it has sent everything.
+    has_handed_over: bool = False
+    was_equal: bool = False  # and the other store had nothing else
+
+    @property
+    def may_have_unsent(self) -> bool:
+        """Whether a failover has made this store the standby."""
+        return self.role is Role.STANDBY and self.term > 1 and not self.has_handed_over
 
     @property
     def records_changes(self) -> bool:
@@ -68,7 +73,7 @@ class StandbyProgress(msgspec.Struct, frozen=True, kw_only=True):
     # It has every write that the primary acknowledged before this time. 0 until the first copy is complete.
     complete_until_s: float = 0.0
     waiting_changes: int = 0
-    comparing_buckets: int = 0  # that are yet to be compared; 0 if no comparison runs
+    comparisons: int = 0  # that are running or waiting, of one bucket or of all
     compared_keys: int = 0  # by the running comparison
     verification: Verification | None = None
     error: str = ""  # why it cannot follow, or cannot copy something, at the moment

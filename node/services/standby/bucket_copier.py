@@ -67,7 +67,7 @@ class BucketCopier:
         if wanted is None:
             outcome = BucketOutcome.EQUAL
         elif info is not None and is_same:
-            outcome = await self._configure(info, wanted.settings, rejoin)
+            outcome = await self._configure(info, wanted.settings, rejoin, may_delete=may_delete)
         else:
             outcome = await self._create(info, wanted, rejoin)
         if is_kept and outcome is not BucketOutcome.RETAINED:
@@ -107,14 +107,21 @@ class BucketCopier:
         return BucketOutcome.NEEDS_COMPARISON
 
     async def _configure(
-        self, info: BucketInfo, wanted: Mapping[str, str], rejoin: Rejoin | None
+        self,
+        info: BucketInfo,
+        wanted: Mapping[str, str],
+        rejoin: Rejoin | None,
+        *,
+        may_delete: bool,
     ) -> BucketOutcome:
         # No client can remove these. Without them, the versions here would be out of reach or unprotected.
         lost = [n for n in (VERSIONING, OBJECT_LOCK) if n in info.settings.keys() - wanted.keys()]
         if lost:
             await self._write_settings(info, {n: info.settings[n] for n in lost} | {**wanted})
             info = await self._objects.head_bucket(info.name, deadline=new_deadline(self._objects))
-            if KeyOutcome.RETAINED in await self._sync_local_keys(info.name, rejoin):
+            if not may_delete or KeyOutcome.RETAINED in await self._sync_local_keys(
+                info.name, rejoin
+            ):
                 return BucketOutcome.RETAINED
         is_changed = await self._write_settings(info, wanted)
         return BucketOutcome.CHANGED if is_changed else BucketOutcome.EQUAL

@@ -222,13 +222,15 @@ class ChangeReader:
         self._lister = lister
         self._clock = clock
 
-    async def read(self, known: Mapping[str, int], *, deadline: float) -> LogPage:
+    async def read(
+        self, known: Mapping[str, int], *, with_contents: bool = True, deadline: float
+    ) -> LogPage:
         """Lists all that was stored before the call, and reads the documents that differ from `known`."""
         versions = await self._list(CHANGES, None, deadline)
         changed = [name for name, version in versions.items() if known.get(name) != version]
         documents: dict[str, tuple[int, tuple[LoggedChange, ...]]] = {}
         size_bytes = 0
-        while changed and size_bytes < PAGE_BYTES:
+        while with_contents and changed and size_bytes < PAGE_BYTES:
             names, changed = changed[:_CONCURRENCY], changed[_CONCURRENCY:]
             found = await self._documents.read_many(names, deadline=deadline)
             for name in names:

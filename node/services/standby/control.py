@@ -182,9 +182,12 @@ class StandbyControl:
         """Raises unless the primary responds, and has everything that this store has."""
         mark = (await self._read_state(link, deadline)).mark
         found, primary = await self._peer.call(
-            link, messages.RaiseMark(0, 0), int, deadline=self._limit(deadline, HELLO_TIMEOUT_S)
+            link,
+            messages.RaiseMark(0, 0),
+            messages.MarkReply,
+            deadline=self._limit(deadline, HELLO_TIMEOUT_S),
         )
-        if found < mark:
+        if found.mark < mark:
             raise PrimaryRolledBack()
         return primary
 
@@ -230,7 +233,9 @@ class StandbyControl:
                 link, lambda own: replace(own, switch_id=switch_id), deadline=deadline
             )
             await self._wait_until_drained(link, deadline)
-            await call(messages.HandOver(switch_id))  # its response promotes this store
+            status = await self.read_status(deadline=deadline)
+            is_equal = not (status.own_unsent or status.progress.retained)
+            await call(messages.HandOver(switch_id, is_equal))  # its response promotes this store
         except HoldfastError:
             with suppress(HoldfastError):  # it also resumes by itself
                 await call(messages.Resume(switch_id))
@@ -277,13 +282,13 @@ class StandbyControl:
         link = await self._links.read(deadline=deadline)
         if link is None or not link.peer_id:
             raise LinkRefused(
-                "This store has no standby and is none. To add one, run `holdfast standby invite` on the primary."
+                "This store is not linked to another one. Run `holdfast standby invite` on the primary."
             )
         return link
 
     async def _read_state(self, link: StandbyLink, deadline: float) -> FollowerState:
         state, _ = await self._services.documents.state.read(link, deadline=deadline)
-        return state or FollowerState(is_rejoining=link.term > 1)
+        return state or FollowerState(is_rejoining=link.may_have_unsent)
 
     def _limit(self, deadline: float, timeout_s: float) -> float:
         return min(deadline, self._clock.monotonic() + timeout_s)

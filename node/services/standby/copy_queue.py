@@ -1,7 +1,7 @@
 """Orders and retries the standby's copies: one at a time for each key, and a bucket before its keys.
 
-A copy fetches the current state, so changes of one key that wait together need only one. The queue is in memory. Its
-size is limited by the primary's log, and comparisons wait while it is long.
+A copy fetches the current state, so changes of one key that wait together need only one. The queue is in memory.
+The log's reader and the comparisons wait while it is long.
 """
 
 from __future__ import annotations

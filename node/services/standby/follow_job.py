@@ -7,7 +7,12 @@ from collections.abc import Callable
 from node.base.model.standby import ROLE_LEASE_S, Role, StandbyLink
 from node.runtime.guard.policy import HOUR_S
 from node.services.standby import roles
-from node.services.standby.documents import ALL_BUCKETS, ComparisonCursor, FollowerState
+from node.services.standby.documents import (
+    ALL_BUCKETS,
+    ComparisonCursor,
+    FollowerState,
+    identify_term,
+)
 from node.services.standby.follower import Follower, FollowerServices
 from node.services.standby.primary_client import CALL_TIMEOUT_S
 from node.services.standby.unsent import Rejoin
@@ -46,15 +51,16 @@ class FollowJob:
     async def _begin_term(self, link: StandbyLink) -> FollowerState:
         # By then every process of both stores acts in its new role, so the comparison and the log leave no gap.
         await self._clock.sleep(ROLE_LEASE_S)
-        first_copy = ComparisonCursor(started_s=self._services.peer.now(), is_needed=True)
-        return FollowerState(comparisons={ALL_BUCKETS: first_copy}, is_rejoining=link.term > 1)
+        # If the stores were equal at a planned switch, the new primary's log has everything since.
+        cursor = ComparisonCursor(started_s=self._services.peer.now(), is_needed=not link.was_equal)
+        return FollowerState(comparisons={ALL_BUCKETS: cursor}, is_rejoining=link.may_have_unsent)
 
     async def _read_own_log(self, link: StandbyLink) -> Rejoin:
         """Returns what this store wrote as the primary, and its standby had not confirmed."""
         changed: set[tuple[str, str]] = set()
         overflowed: set[str] = set()
         known: dict[str, int] = {}
-        is_complete = link.has_handed_over
+        is_complete = False
         while not is_complete:
             page = await self._services.changes.read(known, deadline=self._new_deadline())
             for name, (version, changes) in page.documents.items():
@@ -64,7 +70,7 @@ class FollowJob:
             overflowed.update(page.overflowed)
             if is_complete and page.has_more_overflowed:
                 overflowed.update(await self._list_own_buckets())
-        return Rejoin(link.fork_s, frozenset(changed), frozenset(overflowed))
+        return Rejoin(link.fork_s, frozenset(changed), frozenset(overflowed), identify_term(link))
 
     async def _list_own_buckets(self) -> list[str]:
         names: list[str] = []

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from node.base.errors import HoldfastError, NoSuchBucket
 from node.base.model.standby import (
+    UNSENT_BUCKET,
     Change,
     StandbyLink,
     StandbyProgress,
@@ -53,6 +54,7 @@ POLL_INTERVAL_S = 1.0
 _BUSY_POLL_INTERVAL_S = 0.25
 _DESCRIBE_INTERVAL_S = 10.0
 VERIFY_INTERVAL_S = DAY_S
+_MAX_QUEUED_KEYS = 10_000  # more stay in the primary's log
 _IDENTITIES_LISTED = 1000  # in the list of what a former primary had not sent
 
 
@@ -158,7 +160,7 @@ class Follower:
                 self._errors.pop("log", None)
             if "log" in self._errors or self._services.job.paused:
                 self._queue.may_run.clear()
-            elif self._state.has_identities:  # with the master keys, and the buckets' owners
+            elif self._primary.copied_identity_version >= 0:
                 self._queue.may_run.set()
             is_busy = self._log and self._queue.may_run.is_set()
             await self._clock.sleep(_BUSY_POLL_INTERVAL_S if is_busy else POLL_INTERVAL_S)
@@ -174,7 +176,9 @@ class Follower:
             await self._primary.raise_mark()
         known = {name: version for name, (version, _) in self._log.items()}
         moment, lowest_mark = self._begin_moment(), self._state.mark
-        reply = await self._primary.call(messages.Poll(known, applied), messages.PollReply)
+        reply = await self._primary.call(
+            messages.Poll(known, applied, len(self._queue) < _MAX_QUEUED_KEYS), messages.PollReply
+        )
         if reply.mark < lowest_mark:
             raise PrimaryRolledBack()
         self._queue_changes(reply.log)
@@ -271,19 +275,19 @@ class Follower:
     # ---- identities and settings ----
     async def _follow_identities(self) -> None:
         """Runs apart from the log, so that neither a backlog nor a paused job delays a revocation."""
-        copied_version = None
         while True:
             moment = self._begin_moment()
             try:
                 request = messages.ReadIdentityVersion()
                 began_s, version = await self._primary.call(request, tuple[float, int])
-                if version != copied_version:
+                if version != self._primary.copied_identity_version:
                     await self._copy_identities()
             except HoldfastError as error:
                 self._errors["identities"] = error
             else:
                 self._errors.pop("identities", None)
-                copied_version, self._identities_read = version, replace(moment, primary_s=began_s)
+                self._primary.copied_identity_version = version
+                self._identities_read = replace(moment, primary_s=began_s)
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _copy_identities(self) -> None:
@@ -293,9 +297,7 @@ class Follower:
                 await self._services.unsent.add(entry, deadline=self._new_deadline())
 
         state = self._state
-        may_have_unsent = state.is_rejoining and not (
-            state.has_identities or self._link.has_handed_over
-        )
+        may_have_unsent = state.is_rejoining and not state.has_identities
         await self._services.identities.sync(
             lambda request: self._primary.read(messages.ReadIdentities(request), bytes),
             self._link.term,
@@ -311,6 +313,9 @@ class Follower:
                 await self._clock.sleep(POLL_INTERVAL_S)
                 continue
             gaps = list_uncovered(facts.store, self._services.describe_store(self._link.secret))
+            gaps += self._services.identities.list_uncovered()
+            if facts.has_unsent_bucket:
+                gaps.append(f"The primary's bucket {UNSENT_BUCKET} is not copied.")
             if facts.migrating_buckets:
                 gaps.append(
                     f"The primary is still migrating {', '.join(facts.migrating_buckets)}. Objects that are only "
@@ -344,7 +349,7 @@ class Follower:
             self._retained.add_to(state.progress),
             complete_until_s=state.complete.standby_s,
             waiting_changes=len(self._queue),
-            comparing_buckets=len(running),
+            comparisons=len(running),
             compared_keys=sum(each.cursor.keys for each in running.values()),
             error=str(stopped[0]) if stopped else next(filter(None, errors), ""),
             is_stopped=bool(stopped),
@@ -381,7 +386,7 @@ class Follower:
     def _show_in_job(self, progress: StandbyProgress) -> None:
         shown = self._services.job.track()
         shown.total = shown.done + progress.waiting_changes
-        if not (progress.waiting_changes or progress.comparing_buckets):
+        if not (progress.waiting_changes or progress.comparisons):
             shown.finish()
 
     async def _save(self) -> None:

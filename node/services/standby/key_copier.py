@@ -23,6 +23,7 @@ from node.services.standby.unsent import Rejoin, UnsentStore
 from node.services.standby.unsent_versions import UnsentRule, UnsentVersions
 from node.services.standby.version_copier import VersionCopier
 from node.services.standby.version_ranges import new_deadline
+from node.services.standby.version_state import COPIED_IN_TERM
 from node.services.standby.version_transfer import SHARED_RANGES, SourceVersion
 
 
@@ -49,6 +50,7 @@ class _Run:
     change: Change
     is_logged: bool
     may_delete: bool
+    rejoin: Rejoin | None
     stays: Callable[[Record], bool] = lambda record: False
     is_changed: bool = False
     is_retained: bool = False
@@ -97,7 +99,7 @@ class KeyCopier:
         if not is_copied_bucket(change.bucket):
             return KeyOutcome.EQUAL
         run, rule = (
-            _Run(change, is_logged, may_delete),
+            _Run(change, is_logged, may_delete, rejoin),
             UnsentRule(change.bucket, change.key, rejoin),
         )
         is_checked = False
@@ -164,6 +166,7 @@ class KeyCopier:
             key=run.change.key,
             current=window.current,
             is_authorized=run.is_logged,
+            annotations={COPIED_IN_TERM: run.rejoin.term} if run.rejoin and run.rejoin.term else {},
         )
         run.is_changed |= window.differs
         for stored, wanted in window.changed:

@@ -48,6 +48,7 @@ class KeyState(msgspec.Struct, frozen=True, kw_only=True, tag="key-state"):
     created_s: float | None = None  # None if the bucket does not exist
     is_versioned: bool = False
     has_object_lock: bool = False
+    settings_digest: bytes = b""  # see `digest_settings`
     exists: bool = False  # the key has a version, in or outside the range
     versions: list[VersionState] = []  # newest first
     until: str = ""  # they are complete up to this sort key, or to the end if it is empty

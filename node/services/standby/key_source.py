@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 import msgspec
+import xxhash
 
 from node.base.errors import CodedError, HoldfastError
 from node.base.limits import KIB, MIB
@@ -89,6 +90,7 @@ class LocalData:
             created_s=info.created_s,
             is_versioned=VERSIONING in info.settings,
             has_object_lock=OBJECT_LOCK in info.settings,
+            settings_digest=digest_settings(info),
             exists=current is not None,
             versions=versions,
             until=until,
@@ -228,6 +230,13 @@ def to_bucket_record(info: BucketInfo) -> BucketRecord:
     """Without the migration's job, a bucket with its settings would answer 503 for each missing key."""
     kept = {n: text for n, text in info.settings.items() if n not in (MIGRATION, RESTORING)}
     return BucketRecord(info.name, info.created_s, info.owner, kept)
+
+
+def digest_settings(info: BucketInfo) -> bytes:
+    """Leaves out the two that a standby keeps for the versions that it retains."""
+    settings = to_bucket_record(info).settings
+    rest = sorted(item for item in settings.items() if item[0] not in (VERSIONING, OBJECT_LOCK))
+    return xxhash.xxh3_128_digest(msgspec.msgpack.encode(rest))
 
 
 def _to_version_id(sort_key: str) -> str:

@@ -20,6 +20,7 @@ from node.services.standby.key_messages import (
     PrimaryData,
     VersionState,
 )
+from node.services.standby.key_source import digest_settings
 from node.services.standby.version_ranges import (
     PAGE_VERSIONS,
     StoredVersion,
@@ -164,6 +165,8 @@ class KeyWindows:
         if state.created_s == info.created_s and (
             (state.is_versioned and VERSIONING not in info.settings)
             or (state.has_object_lock and OBJECT_LOCK not in info.settings)
+            # An object must not arrive before the policy that was to hide it.
+            or state.settings_digest != digest_settings(info)
         ):
             raise BucketDiffers(f"the settings of the bucket {info.name} have not been copied yet")
         return asked_at, state

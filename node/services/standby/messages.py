@@ -44,6 +44,7 @@ class Poll(_Request, frozen=True):
 
     known: dict[str, int]
     applied: dict[str, int]
+    has_room: bool  # otherwise the page has no contents
 
 
 class PollReply(msgspec.Struct, frozen=True):
@@ -60,10 +61,15 @@ class TakeOverflows(_Request, frozen=True):
 
 
 class RaiseMark(_Request, frozen=True):
-    """Raises the mark to `new` unless it is below `old`. The response is the mark as it was."""
+    """Raises the mark to `new` unless it is below `old`. The response is a MarkReply."""
 
     old: int
     new: int
+
+
+class MarkReply(msgspec.Struct, frozen=True):
+    mark: int  # as it was
+    identity_version: int
 
 
 class RequestVerify(_Request, frozen=True):
@@ -91,6 +97,7 @@ class DescribePrimary(_Request, frozen=True):
 class PrimaryFacts(msgspec.Struct, frozen=True):
     store: StoreFacts
     migrating_buckets: tuple[str, ...]  # the first few
+    has_unsent_bucket: bool
     standby_error: str  # why the primary cannot call the standby
 
 
@@ -105,6 +112,7 @@ class Resume(_Request, frozen=True):
 
 class HandOver(_Request, frozen=True):
     switch_id: str
+    is_equal: bool  # the standby keeps nothing that the primary lacks
 
 
 Request = (

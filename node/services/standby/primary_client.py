@@ -25,6 +25,7 @@ from node.services.standby.peer import Peer, PrimaryRolledBack
 T = TypeVar("T")
 CALL_TIMEOUT_S = 20.0
 _TRANSFER_TIMEOUT_S = 120.0  # for a few MiB, beside other transfers on a slow link
+_IDENTITIES_CHECK_S = 0.1
 _BATCHES_AT_ONCE = 4
 _BATCH_KEYS, _BATCH_REQUEST_BYTES = 64, 256 * KIB
 
@@ -52,6 +53,8 @@ class PrimaryClient:
         self._on_own_rollback = on_own_rollback
         self._waiting: asyncio.Queue[_Waiting] = asyncio.Queue()  # one for each running copy
         self.has_checked_own_mark = False  # once is enough, because a rollback ends the process
+        self.copied_identity_version = -1
+        self._identity_version = 0  # of the primary, when the mark was last raised
         self._mark_lock = asyncio.Lock()
         self._marks_begun = self._latest_mark_raised = 0
         self._mark_error: HoldfastError = Unavailable()
@@ -67,6 +70,16 @@ class PrimaryClient:
         """Calls the primary for something that will be applied."""
         answer = await self.call(request, kind, _TRANSFER_TIMEOUT_S)
         await self.raise_mark()
+        return answer
+
+    async def _read_after_identities(self, request: messages.Request, kind: type[T]) -> T:
+        """An object must not arrive before its master key, or before the policy that was to hide it."""
+        answer = await self.read(request, kind)
+        needed, deadline = self._identity_version, self._clock.monotonic() + CALL_TIMEOUT_S
+        while self.copied_identity_version < needed:
+            if self._clock.monotonic() >= deadline:
+                raise Unavailable("the identities have not been copied yet")
+            await self._clock.sleep(_IDENTITIES_CHECK_S)
         return answer
 
     # ---- the mark ----
@@ -89,15 +102,19 @@ class PrimaryClient:
     async def _raise_mark_once(self) -> None:
         state = self._state
         if not self.has_checked_own_mark:
-            found = await self.call(messages.RaiseMark(0, 0), int)
+            found = (await self.call(messages.RaiseMark(0, 0), messages.MarkReply)).mark
             if found > state.proposed_mark:
                 self._on_own_rollback()
                 state.proposed_mark = found
             self.has_checked_own_mark = True
         state.proposed_mark += 1
         await self._save()
-        if await self.call(messages.RaiseMark(state.mark, state.proposed_mark), int) < state.mark:
+        reply = await self.call(
+            messages.RaiseMark(state.mark, state.proposed_mark), messages.MarkReply
+        )
+        if reply.mark < state.mark:
             raise PrimaryRolledBack()
+        self._identity_version = reply.identity_version
         # Otherwise a copy might have found a client's write here, and would now undo it.
         link = await self._peer.links.read(deadline=self._clock.monotonic() + CALL_TIMEOUT_S)
         if not roles.follows_in_same_term(link, self._get_link()):
@@ -120,7 +137,7 @@ class PrimaryClient:
     async def describe_bucket(
         self, request: key_messages.DescribeBucket
     ) -> key_messages.BucketState:
-        return await self.read(request, key_messages.BucketState)
+        return await self._read_after_identities(request, key_messages.BucketState)
 
     async def list_buckets(self, request: key_messages.ListBuckets) -> key_messages.BucketPage:
         return await self.call(request, key_messages.BucketPage, _TRANSFER_TIMEOUT_S)
@@ -142,7 +159,9 @@ class PrimaryClient:
             results: list[key_messages.KeyState | HoldfastError]
             try:
                 request = messages.DescribeKeys([each for each, _ in batch])
-                states = map(_decode_state, await self.read(request, list[msgspec.Raw]))
+                states = map(
+                    _decode_state, await self._read_after_identities(request, list[msgspec.Raw])
+                )
                 results = [Unavailable(one) if isinstance(one, str) else one for one in states]
             except HoldfastError as error:
                 results = [error] * len(batch)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.base.errors import HoldfastError
 from node.base.limits import MIB
 from node.base.model.buckets import MIGRATION
-from node.base.model.standby import Role, StandbyLink
+from node.base.model.standby import UNSENT_BUCKET, Role, StandbyLink
 from node.services.buckets.registry import BucketRegistry
 from node.services.standby import key_messages, messages, roles
 from node.services.standby.change_log import ChangeReader
@@ -109,8 +109,11 @@ class Responder:
         def change(own: StandbyLink) -> StandbyLink:
             if isinstance(request, messages.Pause):
                 return roles.pause(own, request.switch_id, request.seen_since_s, self._peer.now())
-            step = roles.resume if isinstance(request, messages.Resume) else roles.hand_over
-            return step(own, request.switch_id, self._peer.now())
+            if isinstance(request, messages.Resume):
+                return roles.resume(own, request.switch_id, self._peer.now())
+            return roles.hand_over(
+                own, request.switch_id, self._peer.now(), is_equal=request.is_equal
+            )
 
         return await self._peer.change_link(link, change, deadline=deadline)
 
@@ -125,7 +128,8 @@ class Responder:
                 mark, version = await self._documents.mark.read(link, deadline=deadline)
                 if old <= (mark or 0) < new:
                     await self._documents.mark.write(link, new, expected=version, deadline=deadline)
-                return mark or 0
+                identity_version = await self._identities.read_version(deadline=deadline)
+                return messages.MarkReply(mark or 0, identity_version)
             case messages.RequestVerify():
                 now_s = self._peer.now()
                 await self._documents.verify.write(link, now_s, expected=None, deadline=deadline)
@@ -153,7 +157,7 @@ class Responder:
     ) -> messages.PollReply:
         await self._changes.acknowledge(poll.applied, {}, deadline=deadline)
         began_s = self._peer.now()
-        page = await self._changes.read(poll.known, deadline=deadline)
+        page = await self._changes.read(poll.known, with_contents=poll.has_room, deadline=deadline)
         mark, _ = await self._documents.mark.read(link, deadline=deadline)
         requested_s, version = await self._documents.verify.read(link, deadline=deadline)
         return messages.PollReply(began_s, page, mark or 0, version if requested_s else 0)
@@ -190,7 +194,11 @@ class Responder:
         except HoldfastError as error:
             standby_error = str(error)
         migrating = await self._list_migrating_buckets(deadline)
-        return messages.PrimaryFacts(self._describe_store(link.secret), migrating, standby_error)
+        page = await self._buckets.list_page("", 1, prefix=UNSENT_BUCKET, deadline=deadline)
+        has_unsent = any(each.name == UNSENT_BUCKET for each in page.buckets)
+        return messages.PrimaryFacts(
+            self._describe_store(link.secret), migrating, has_unsent, standby_error
+        )
 
     async def _list_migrating_buckets(self, deadline: float) -> tuple[str, ...]:
         page = await self._buckets.list_page(

@@ -59,6 +59,7 @@ def meet(own: StandbyLink, peer: Side, now_s: float) -> StandbyLink:
             switch_id="",
             fork_s=fork_s,
             has_handed_over=False,
+            was_equal=False,
         )
     return own
 
@@ -78,14 +79,20 @@ def resume(own: StandbyLink, switch_id: str, now_s: float) -> StandbyLink:
     return own
 
 
-def hand_over(own: StandbyLink, switch_id: str, now_s: float) -> StandbyLink:
+def hand_over(own: StandbyLink, switch_id: str, now_s: float, *, is_equal: bool) -> StandbyLink:
     """The standby has every acknowledged write only if the primary has stayed paused since it asked."""
     if own.switch_id != switch_id or own.role is Role.PRIMARY:
         raise LinkRefused("The switch took too long, and the primary takes writes again.")
     if own.role is Role.STANDBY:
         return own
     return replace(
-        own, role=Role.STANDBY, term=own.term + 1, since_s=now_s, fork_s=now_s, has_handed_over=True
+        own,
+        role=Role.STANDBY,
+        term=own.term + 1,
+        since_s=now_s,
+        fork_s=now_s,
+        has_handed_over=True,
+        was_equal=is_equal,
     )
 
 

@@ -18,7 +18,7 @@ from node.base.errors import BucketNotEmpty, CodedError, NoSuchBucket
 from node.base.model.listings import ListRequest
 from node.base.model.object_lock_rules import ObjectLocked
 from node.base.model.standby import UNSENT_BUCKET, UnsentEntry, UnsentKind
-from node.base.protocol.record import SYSTEM_BUCKET
+from node.base.protocol.record import SYSTEM_BUCKET, Record
 from node.services.documents.store import DocumentStore
 from node.services.objects.store import ObjectStore
 from node.services.standby.version_copier import VersionCopier
@@ -29,6 +29,7 @@ from node.services.standby.version_ranges import (
     read_locks,
     version_in,
 )
+from node.services.standby.version_state import COPIED_IN_TERM
 
 PREFIX = "standby/unsent/"
 MAX_COUNTED = 100_000
@@ -43,6 +44,12 @@ class Rejoin:
     fork_s: float
     changed: frozenset[tuple[str, str]] = frozenset()  # (bucket, key) in its log; "" for a bucket
     overflowed: frozenset[str] = frozenset()  # buckets whose changes did not fit into the log
+    term: str = (
+        ""  # marks the versions that it copies meanwhile, which are also newer than `fork_s`
+    )
+
+    def has_copied(self, record: Record | None) -> bool:
+        return record is not None and record.system.get(COPIED_IN_TERM) == self.term
 
 
 class UnsentStore:

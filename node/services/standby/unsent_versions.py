@@ -58,16 +58,25 @@ class UnsentRule:
     def is_in_log(self) -> bool:
         return self.rejoin is not None and (self.bucket, self.key) in self.rejoin.changed
 
+    def may_undo(self, window: Window) -> bool:
+        """A key that has been made equal before differs only by later changes of the primary."""
+        return self.is_in_log and not (self.rejoin and self.rejoin.has_copied(window.current))
+
+    def _is_own(self, record: Record) -> bool:
+        return AT_SOURCE not in record.system and not (
+            self.rejoin and self.rejoin.has_copied(record)
+        )
+
     def is_unsent(self, record: Record) -> bool:
         is_late = self.rejoin is not None and record.mtime_ns / 1e9 >= self.rejoin.fork_s
-        return AT_SOURCE not in record.system and (self.is_kept or self.is_in_log or is_late)
+        return self._is_own(record) and (self.is_kept or self.is_in_log or is_late)
 
     def may_be_unsent(self, record: Record) -> bool:
         has_overflowed = self.rejoin is not None and self.bucket in self.rejoin.overflowed
-        return self.is_unsent(record) or (has_overflowed and AT_SOURCE not in record.system)
+        return self.is_unsent(record) or (has_overflowed and self._is_own(record))
 
     def applies_to(self, window: Window) -> bool:
-        is_undone = self.is_in_log and window.differs
+        is_undone = self.may_undo(window) and window.differs
         return is_undone or any(self.may_be_unsent(one.record) for one in window.extra)
 
 
@@ -111,10 +120,10 @@ class UnsentVersions:
                 if stays and rule.is_unsent(one.record):
                     latest_s = max(kept.modified_s, one.record.mtime_ns / 1e9)
                     kept = msgspec.structs.replace(kept, modified_s=latest_s)
-            has_missing |= bool(window.missing)
-            is_undone |= rule.is_in_log and _undoes_change(rule, window)
+            has_missing |= rule.may_undo(window) and bool(window.missing)
+            is_undone |= rule.may_undo(window) and _undoes_change(rule, window)
         # A logged change that left no version here was a deletion, unless the primary had received it.
-        if rule.is_in_log and has_missing and not has_moved:
+        if has_missing and not has_moved:
             is_undone |= not await self._entries.has(
                 UnsentKind.MOVED, rule.bucket, rule.key, deadline=new_deadline(self._objects)
             )

@@ -6,8 +6,8 @@ This is where a standby enforces retention, by its own clock and whatever the pr
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field, replace
 
 from node.base.errors import HoldfastError, PlacementChanged, PreconditionFailed
 from node.base.model.buckets import BucketInfo
@@ -68,6 +68,7 @@ class VersionCopier:
     key: str
     current: Record | None
     is_authorized: bool = False
+    annotations: Mapping[str, str] = field(default_factory=dict)  # for the versions that it adds
 
     async def add(
         self,
@@ -113,6 +114,7 @@ class VersionCopier:
         copy: StagedCopy,
     ) -> Record | None:
         objects, sort_key = self.objects, sort_key_of(wanted)
+        wanted = records.replace(wanted, system={**wanted.system, **self.annotations})
 
         def build(epoch: bytes, base: bytes, generation: int) -> Record:
             if wanted.kind == RecordKind.OBJECT:

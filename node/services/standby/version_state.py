@@ -23,6 +23,8 @@ from node.services.objects.version_records import CLAIMED
 from node.services.standby.key_messages import VersionState
 
 DIGEST_BYTES = 16
+COPIED_IN_TERM = "copied-in-term"  # annotates what a former primary copies while it rejoins
+_LOCAL = frozenset({CLAIMED, COPIED_IN_TERM})
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
@@ -42,7 +44,7 @@ def to_portable(record: Record) -> Record:
         rotation=0,
         inline=False,
         parts=tuple(Part(p.number, p.size, b"", 1, p.etag, p.checksums) for p in record.parts),
-        system={name: text for name, text in record.system.items() if name != CLAIMED},
+        system={name: text for name, text in record.system.items() if name not in _LOCAL},
     )
 
 

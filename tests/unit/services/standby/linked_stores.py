@@ -12,11 +12,17 @@ from node.base.model.objects import NewObjectMetadata
 from node.base.model.standby import Change, Role
 from node.cluster.shards.upload_bodies import BytesBody
 from node.runtime.network.http_client import HttpResponse
+from node.services.standby.link_messages import Refusal
 from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, NodePoweredOff
 from tests.fakes.virtual_time import run_virtual
 
 BUCKETS = {"plain": {}, "versioned": {"versioning": "Enabled"}}
 ONE_WAY_S = 0.05
+
+
+def copy_disks(disks):
+    """Leaves out the drives that have opened them."""
+    return copy.deepcopy(disks, {id(each.siblings): {} for own in disks.values() for each in own})
 
 
 class LinkedNode(FakeNode):
@@ -108,14 +114,14 @@ class Store(InProcessCluster):
     async def take_snapshot(self):
         self.power_off_all()
         await asyncio.sleep(0.1)
-        snapshot = copy.deepcopy(self.disks)
+        snapshot = copy_disks(self.disks)
         await self.power_on_all()
         return snapshot
 
     async def restore(self, snapshot):
         self.power_off_all()
         await asyncio.sleep(0.1)
-        self.disks = copy.deepcopy(snapshot)
+        self.disks = copy_disks(snapshot)
         await self.power_on_all()
 
 
@@ -152,11 +158,7 @@ class Pair:
         await asyncio.sleep(ONE_WAY_S)
         if self.is_cut or self.rng.random() < self.lost_responses:
             raise TargetFailed("the connection was closed")
-        return (
-            HttpResponse(200, {}, answer)
-            if isinstance(answer, bytes)
-            else HttpResponse(403, {}, answer.value)
-        )
+        return HttpResponse(403 if isinstance(answer, Refusal) else 200, {}, bytes(answer))
 
     async def link(self):
         token, _ = await self.a.control(lambda c, d: c.invite(self.a.urls, deadline=d))

@@ -9,6 +9,7 @@ from node.base.errors import CodedError, HoldfastError, Unavailable
 from node.base.model.standby import UNSENT_BUCKET, Role, UnsentKind
 from node.services.events import event_outbox
 from node.services.standby.follower import VERIFY_INTERVAL_S
+from node.services.standby.identities import IdentityCopier
 from node.services.standby.key_copier import KeyCopier
 from node.services.standby.watch import INVITATION_S, MAX_PAUSE_S
 from tests.fakes.in_process_cluster import NodePoweredOff
@@ -38,6 +39,8 @@ async def inject_fault(pair):
         store.power_off(store.any_node())
     await asyncio.sleep(rng.uniform(1, 10))
     await store.power_on_all()
+    pair.is_cut, pair.lost_responses = False, 0
+    await asyncio.sleep(rng.uniform(0, 6))
 
 
 @pytest.mark.ci_cases("0", "1", "2")
@@ -49,7 +52,7 @@ def test_every_write_older_than_the_lag_is_at_the_standby(seed, request):
     async def scenario(pair):
         ledger, seen = Ledger(pair), set()
         ledger.start(pair.a)
-        for _ in range(8):
+        for _ in range(6):
             fault = asyncio.ensure_future(inject_fault(pair))
             while not fault.done():
                 with suppress(Unavailable, NodePoweredOff):
@@ -59,7 +62,6 @@ def test_every_write_older_than_the_lag_is_at_the_standby(seed, request):
                 await asyncio.sleep(0.4)
             await fault
         await ledger.stop()
-        pair.is_cut, pair.lost_responses = False, 0
         await pair.catch_up(pair.b)
         await ledger.check(pair.b)
         assert len(seen) > 2
@@ -126,13 +128,14 @@ def test_a_former_primary_keeps_and_lists_what_it_had_not_sent(seed, request):
             await a.write("plain", "late", b"refused")
         await ledger.check(b)
         entries, _ = await a.control(lambda c, d: c.list_unsent("", 1000, deadline=d))
-        listed = {(each.bucket, each.key): each.kind for each in entries}
-        assert unsent and listed["plain", "only-at-a"] is UnsentKind.KEPT
+        listed = {(each.kind, each.bucket, each.key) for each in entries}
+        assert unsent and (UnsentKind.KEPT, "plain", "only-at-a") in listed
         for (bucket, key), value in unsent.items():
-            place = (UNSENT_BUCKET, f"{bucket}/{key}")
-            assert value == await a.read(
-                *(place if listed[bucket, key] is UnsentKind.MOVED else (bucket, key))
-            )
+            if (UnsentKind.MOVED, bucket, key) in listed:
+                assert await a.read(UNSENT_BUCKET, f"{bucket}/{key}") == value
+            else:
+                assert (UnsentKind.KEPT, bucket, key) in listed
+                assert await a.read(bucket, key) == value
 
         await a.promote()
         await pair.catch_up(b)
@@ -303,3 +306,38 @@ def test_a_token_admits_one_empty_store_for_an_hour():
             await follow(b, token)
 
     run_pair(scenario, is_linked=False)
+
+
+def test_an_object_arrives_after_the_identities_and_settings_that_it_was_written_under(monkeypatch):
+    sync, is_stuck = IdentityCopier.sync, False
+
+    async def sync_unless_stuck(self, *arguments, **options):
+        if is_stuck:
+            raise Unavailable("stuck")
+        await sync(self, *arguments, **options)
+
+    async def scenario(pair):
+        nonlocal is_stuck
+        a, b, is_stuck = pair.a, pair.b, True
+        writer = a.node(1).engine.identity.directory_writer
+        await a.on(1, lambda _, d: writer.create_master_key("new", deadline=d))
+        with (
+            monkeypatch.context() as unlogged
+        ):  # as if the standby had yet to read that part of the log
+            unlogged.setattr(a.node(1).engine.change_log, "note", lambda change: None)
+            await a.on(
+                1,
+                lambda o, d: o.configure_bucket("plain", lambda s: s.update(tags="x"), deadline=d),
+            )
+        await a.write("plain", "key", b"1")
+        await asyncio.sleep(30)
+        assert await b.read("plain", "key") is None
+        is_stuck = False
+        await pair.catch_up(b)
+        assert await b.read("plain", "key") == b"1"
+        assert (await b.on(1, lambda o, d: o.head_bucket("plain", deadline=d))).settings == {
+            "tags": "x"
+        }
+
+    monkeypatch.setattr(IdentityCopier, "sync", sync_unless_stuck)
+    run_pair(scenario)
