@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from chaos.environments import DRIVE_MB, LAB_NAME, PEER_PORT, ROOT, S3_PORT, SERVE
+from chaos.environments import DRIVE_MB, PEER_PORT, ROOT, S3_PORT, SERVE
 from chaos.lab import Lab, find_missing_requirement
 from tests.servers.process import aws_client, until
 
@@ -98,7 +98,7 @@ def start_sites(first: str, second: str) -> Iterator[tuple[Site, Site]]:
         pytest.skip(reason)
     (nodes, drives), (more_nodes, more_drives) = (map(int, it.split("x")) for it in (first, second))
     last = nodes + more_nodes
-    lab = Lab(nodes=last, drives=max(drives, more_drives), drive_mb=DRIVE_MB, name=f"{LAB_NAME}sb")
+    lab = Lab(nodes=last, drives=max(drives, more_drives), drive_mb=DRIVE_MB, name=f"sb{os.getpid()}")
     with lab, lab.enter_netns("client"):
         sites = (
             Site(lab, "first", range(1, nodes + 1), drives),

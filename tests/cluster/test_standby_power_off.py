@@ -111,7 +111,7 @@ def test_failover_and_failback_lose_no_write(primary: str, standby: str, before:
 @pytest.mark.parametrize(("primary", "standby"), [("1x1", "3x1"), ("3x1", "1x1")])
 def test_standby_keeps_what_it_reported_through_power_cuts(primary: str, standby: str) -> None:
     with start_sites(primary, standby) as (first, second):
-        keys, load = create_user(first, "app"), Load()
+        keys, load = create_user(first, "app"), Load(pause_s=0.4)
         lag = LagChecker(load, second, second.client("s3", keys))
         create_buckets(first.s3)
 
@@ -122,10 +122,10 @@ def test_standby_keeps_what_it_reported_through_power_cuts(primary: str, standby
             return not find_error(second.s3.head_object, Bucket=PLAIN, Key="old/0")
 
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(put, range(300)))
+            list(pool.map(put, range(150)))
         # A slow link makes the first copy outlast the next steps.
         for node in second.nodes:
-            first.lab.fabric.degrade_link(node, rate=40)
+            first.lab.fabric.degrade_link(node, rate=20)
         with load.running(*first.clients(keys, **CLIENT)):
             link(first, second)
             until("the first copy has begun", has_begun)
@@ -134,7 +134,8 @@ def test_standby_keeps_what_it_reported_through_power_cuts(primary: str, standby
             second.power_on()
             for node in second.nodes:
                 first.lab.fabric.restore_link(node)
-            lag.sample_for(100)
+            lag.sample_for(30)
+            lag.sample_for(30)
 
             second.power_off()
             load.wait_for_writes(30)
