@@ -156,7 +156,7 @@ class IdentityCopier:
         """Copies a version that is at least as new as this call. `call` reaches `IdentitySource.handle`.
 
         Raises Unavailable, and changes nothing, if this store is no longer the standby of that term, or if another
-        node has copied a version meanwhile. `before_replacing` gets the names of what will be replaced or removed.
+        node has copied a version meanwhile. `before_replacing` gets the names of what differs.
         """
         base = await self._replica.read_fresh_snapshot(deadline=self._new_deadline())
         begun = _require_standby(base, term)
@@ -183,10 +183,13 @@ class IdentityCopier:
         assert begun is not None
         merged = await run_in_steps(row_sync.merge(own, source))
         changes = await run_in_steps(merged.changes_since_in_steps(own))
-        if before_replacing and (
-            names := await run_in_steps(row_sync.describe_replaced(own, merged, changes))
-        ):
-            await before_replacing(names)
+        if before_replacing and changes:
+            names = await run_in_steps(row_sync.describe_replaced(own, merged, changes))
+            # One that was deleted here, and now comes back, looks like one that the primary has added.
+            theirs = await run_in_steps(row_sync.describe_replaced(merged, own, changes))
+            names += [f"{name} (only at the new primary)" for name in sorted({*theirs} - {*names})]
+            if names:
+                await before_replacing(names)
         size_bytes = await run_in_steps(row_sync.measure_changes(changes))
         is_large = size_bytes > limits.IDENTITY_DOCUMENT_BYTES // 2
 

@@ -44,9 +44,8 @@ class Rejoin:
     fork_s: float
     changed: frozenset[tuple[str, str]] = frozenset()  # (bucket, key) in its log; "" for a bucket
     overflowed: frozenset[str] = frozenset()  # buckets whose changes did not fit into the log
-    term: str = (
-        ""  # marks the versions that it copies meanwhile, which are also newer than `fork_s`
-    )
+    # Marks the versions that it copies meanwhile, which are also newer than `fork_s`.
+    term: str = ""
 
     def has_copied(self, record: Record | None) -> bool:
         return record is not None and record.system.get(COPIED_IN_TERM) == self.term

@@ -322,6 +322,11 @@ def test_a_revocation_costs_the_same_at_any_size() -> None:
 def test_a_frozen_node_cannot_bring_back_a_deleted_user(meanwhile: str) -> None:
     async def scenario(pair: Pair) -> None:
         await pair.sync()
+
+        async def use_two_codes(base):  # the primary's next two changes then lead to the same rows
+            return base.directory.with_changes().with_changes(), base.stored_link
+
+        await pair.standby.node(1).replica.revise(use_two_codes, deadline=pair.standby.by(9))
         await create_user(pair.primary.identity(), "gone", deadline=pair.primary.by(9))
 
         async def freeze(request: bytes) -> bytes:
@@ -386,7 +391,8 @@ def test_a_code_that_the_standby_accepted_stays_used() -> None:
         await verify(deadline=standby.by(9))
         await create_user(primary.identity(), "bob", deadline=primary.by(9))
         await pair.sync()
-        assert "bob" in (await read(standby)).user_index and not pair.replaced
+        assert "bob" in (await read(standby)).user_index
+        assert pair.replaced == ["user bob (only at the new primary)"]
         with pytest.raises(WrongCode):
             await verify(deadline=standby.by(9))
 
