@@ -25,6 +25,10 @@ DOCUMENT_WRITERS = {
     "ends with the cluster's sessions": "admin/revoked_sessions",
     "the trusted time, which a new cluster takes from its own clocks": "clock/keeper",
     "what a former primary had not sent, which is about this store alone": "standby/unsent",
+    "the state of a standby link, which a restored cluster does not have": """
+        standby/change_log standby/control standby/documents standby/follower standby/responder standby/responder
+        standby/watch
+    """,
     "statistics": "identity/key_usage",
     "job settings, which depend on the hardware": "jobs/controls jobs/repair_pause",
     "progress and queues of the lost cluster's jobs": """

@@ -194,10 +194,12 @@ class Pair:
             1, lambda *_: self.keys.sync(change, is_logged=is_logged, rejoin=rejoin)
         )
 
-    async def sync_bucket(self, name: str, rejoin: Rejoin | None = None) -> BucketOutcome:
+    async def sync_bucket(
+        self, name: str, rejoin: Rejoin | None = None, *, may_delete: bool = True
+    ) -> BucketOutcome:
         def sync(objects: Any, _: float) -> Awaitable[BucketOutcome]:
             copier = BucketCopier(objects, self.remote, self.keys, self.unsent)
-            return copier.sync(name, rejoin=rejoin)
+            return copier.sync(name, rejoin=rejoin, may_delete=may_delete)
 
         return await self.standby.world.on(1, sync)
 

@@ -17,6 +17,7 @@ from node.services.standby.key_copier import KeyOutcome
 from node.services.standby.key_messages import BucketDiffers
 from tests.unit.services.standby.copying_stores import (
     LOCKED,
+    VERSIONED,
     Pair,
     plain_keys_and_small_parts,  # noqa: F401
     run,
@@ -115,5 +116,18 @@ def test_bucket_stays_locked_while_it_has_a_retained_version(fate) -> None:
         await asyncio.sleep(1001)
         await pair.compare()
         await pair.assert_equal()
+
+    run(scenario)
+
+
+def test_versioning_stays_if_nothing_may_be_deleted() -> None:
+    async def scenario(pair: Pair) -> None:
+        await pair.primary.make("bucket", VERSIONED)
+        for data in (b"old", b"new"):
+            await pair.primary.write("bucket", "k", data)
+        await pair.compare()
+        await pair.primary.configure_bucket("bucket", dict.clear, at_once=True)
+        assert await pair.sync_bucket("bucket", may_delete=False) is BucketOutcome.RETAINED
+        assert await pair.standby.contents("bucket") == {"k": [b"new", b"old"]}
 
     run(scenario)
