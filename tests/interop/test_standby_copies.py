@@ -287,7 +287,7 @@ def test_keys_work_at_the_standby_until_they_are_revoked(primary, standby):
     until("the key is refused", lambda: find_error(s3.get_object, **name) == "InvalidAccessKeyId")
 
 
-def test_verification_finds_no_difference(primary, standby):
+def test_verification_does_not_copy_equal_keys_again(primary, standby):
     catch_up(standby)
     assert "Compared" in primary.command("standby", "verify", "--timeout", 120)
     # Reads of the bucket with access logs may add an object meanwhile.
