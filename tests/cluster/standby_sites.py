@@ -98,7 +98,9 @@ def start_sites(first: str, second: str) -> Iterator[tuple[Site, Site]]:
         pytest.skip(reason)
     (nodes, drives), (more_nodes, more_drives) = (map(int, it.split("x")) for it in (first, second))
     last = nodes + more_nodes
-    lab = Lab(nodes=last, drives=max(drives, more_drives), drive_mb=DRIVE_MB, name=f"sb{os.getpid()}")
+    lab = Lab(
+        nodes=last, drives=max(drives, more_drives), drive_mb=DRIVE_MB, name=f"sb{os.getpid()}"
+    )
     with lab, lab.enter_netns("client"):
         sites = (
             Site(lab, "first", range(1, nodes + 1), drives),
