@@ -202,7 +202,7 @@ def build_main_process_jobs(
         PeriodicJob(
             "standby-link",
             standby.watch.run_once,
-            once_serving(lambda: not is_copy and standby.watch.is_due()),
+            once_serving(standby.watch.is_due),
         ),
         PeriodicJob(
             "standby",

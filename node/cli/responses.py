@@ -675,6 +675,8 @@ class PolicyAudit(Struct, frozen=True, kw_only=True):
 class PromotionPlan(Struct, frozen=True, kw_only=True):
     planned: bool
     reason: str = ""
+    outdated: bool = False
+    unlinked: bool = False
     status: Standby
 
 

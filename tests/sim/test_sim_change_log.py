@@ -169,7 +169,7 @@ def intercept_log_writes(monkeypatch, before):
     write = DocumentStore.write
 
     async def intercepted(store, name, *arguments, **options):
-        if name.startswith("standby/"):
+        if name.startswith(("standby/changes/", "standby/overflow/")):
             before(name)
         return await write(store, name, *arguments, **options)
 

@@ -181,8 +181,9 @@ def test_a_resting_drive_that_is_emptied_is_noticed_without_a_request():
     async def scenario(world):
         await start_with_an_object(world)
         await wait_for_rest(world)
-        world.drive(1, 1).disk.root.names.clear()
-        await world.until(lambda: list_statuses(world)[0].state is not DriveState.ONLINE, 4)
+        names = world.drive(1, 1).disk.root.names
+        names.clear()
+        await world.until(lambda: "format.json" in names, 4)  # it is replaced within milliseconds
 
     assert simulate(scenario, seed=4, nodes=1, drives=2).anomalies == []
 

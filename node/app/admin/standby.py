@@ -49,7 +49,13 @@ class StandbyAdmin:
     async def plan_promotion(self, *, deadline: float) -> models.PromotionPlan:
         plan = await self._control.plan_promotion(deadline=deadline)
         status = describe_standby(plan.status)
-        return models.PromotionPlan(planned=plan.is_planned, reason=plan.reason, status=status)
+        return models.PromotionPlan(
+            planned=plan.is_planned,
+            reason=plan.reason,
+            outdated=plan.is_outdated,
+            unlinked=plan.is_unlinked,
+            status=status,
+        )
 
     async def promote_standby(self, *, failover: bool, deadline: float) -> models.Standby:
         until = min(deadline, self._node.core.clock.monotonic() + _SWITCH_TIMEOUT_S)

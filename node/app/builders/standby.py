@@ -78,7 +78,11 @@ def build_standby(
         return list_own_urls(core.settings, cluster.topology, peers, certificates)
 
     def require_finalized() -> None:
-        if not (cluster.is_upgrade_finalized and cluster.supports_feature_level(STANDBY)):
+        if not (
+            cluster.is_upgrade_finalized
+            and cluster.topology.has_layout
+            and cluster.supports_feature_level(STANDBY)
+        ):
             require_allowed(Operation.STANDBY, State.UNFINALIZED_UPGRADE)
 
     return Standby(

@@ -131,4 +131,6 @@ class PromotionPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     is_planned: bool
     reason: str = ""
+    is_outdated: bool = False  # the other store is a standby too, and has newer data
+    is_unlinked: bool = False  # the other store refuses the link, so a promotion would not stop it
     status: StandbyStatus

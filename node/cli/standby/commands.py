@@ -28,7 +28,7 @@ from node.cli.terminal_output import print_line
 
 _UNSENT_NAMES = 5
 _WAIT_HELP = "First wait until the standby has every write that is older than this command."
-_CHECK_HELP = "Exit with code 1 unless there is a complete standby and you have nothing to do."
+_CHECK_HELP = "Exit with code 1 unless a complete standby is following and you have nothing to do."
 Timeout = Annotated[
     int,
     typer.Option(min=1, metavar="SECONDS", help="Stop waiting after this time, with exit code 1."),
@@ -86,7 +86,7 @@ def _show_standby(
         print_json(response)
     else:
         _print_status(api, status)
-    if check and (status.lag_s is None or status.actions):
+    if check and (status.lag_s is None or status.actions or status.error or status.contact_error):
         raise typer.Exit(1)
 
 
@@ -171,14 +171,17 @@ def _verify(api: AdminApi, timeout: Timeout = DEFAULT_TIMEOUT_S) -> None:
     def has_ended(status: responses.Standby) -> bool:
         return status.verification is not None and status.verification.started_s >= before.now_s
 
-    found = wait_for(api, before, has_ended, timeout).verification
+    status = wait_for(api, before, has_ended, timeout)
+    found = status.verification
     assert found is not None
-    outcome = "none differed"
+    outcome = "the standby lacks none" if status.retained else "none differed"
     if found.corrected:
         outcome = (
             f"{found.corrected:,} differed or were being written, and the standby has copied them"
         )
     print_line(f"Compared {format_count(found.keys, 'key')}: {outcome}.")
+    if status.retained:
+        print_line(f"It keeps {dict(status.details)['retained']}.")
 
 
 def _set_address(

@@ -83,17 +83,25 @@ def _fail_over(api: AdminApi, plan: responses.PromotionPlan, yes: bool, force: b
         print_line(f"This store has every write that the primary acknowledged before {when}.")
         print_line("Later uploads, deletions and changes of users or settings may be missing.")
     _print_gaps(status)
-    print_line(
-        "If the old primary still runs, it accepts writes until it learns of this promotion."
+    until = (
+        ": it cannot learn of this promotion"
+        if plan.unlinked
+        else " until it learns of this promotion"
     )
+    print_line(f"If the old primary still runs, it accepts writes{until}.")
+    if plan.outdated and not force:
+        refuse("To promote the older store anyway, add --force.")
     if status.lag_s is None and not force:
         refuse("To promote an incomplete copy, add --force.")
     confirm("Fail over to this store?", yes)
     _send_promotion(api, failover=True)
     print_line("This store is now the primary.")
     print_line(_NEXT)
-    print_line("Once the old primary reaches this store, it becomes the standby.")
-    print_line("`holdfast standby unsent` there then lists what it had not sent.")
+    if plan.unlinked:
+        print_line("Then run `holdfast standby remove` here, and set up a new standby.")
+    else:
+        print_line("Once the old primary reaches this store, it becomes the standby.")
+        print_line("`holdfast standby unsent` there then lists what it had not sent.")
 
 
 def _send_promotion(api: AdminApi, *, failover: bool) -> None:
@@ -108,6 +116,13 @@ def _print_gaps(status: responses.Standby) -> None:
     for label, text in status.details:
         if label in ("not covered", "never copied"):
             print_line(f"{label.capitalize()}: {text.removesuffix('.')}.")
+    if status.own_unsent:
+        print_line(
+            "The objects that `holdfast standby unsent` lists as kept will become ordinary objects. "
+            "If you do not want them, discard them first."
+        )
+    if status.retained:
+        print_line("What `holdfast standby` lists as retained will be part of the primary again.")
 
 
 def _name_peer(status: responses.Standby) -> str:

@@ -17,10 +17,14 @@ from node.cli.terminal_output import print_line
 
 _MEANINGS = {
     UnsentKind.KEPT: "the object is still in its bucket at this store. Download it, and upload it to the primary",
-    UnsentKind.MOVED: f"the object is now {UNSENT_BUCKET}/BUCKET/KEY at this store. Download it as root",
+    UnsentKind.MOVED: f"the object is now {UNSENT_BUCKET}/BUCKET/KEY at this store. Download it as root. "
+    "A name above 1,024 bytes is cut, and ends with ~ and a hash",
     UnsentKind.UNDONE: "a deletion or another change was undone. Repeat it at the primary",
     UnsentKind.IDENTITY: "a change of a user, key or policy was undone. Repeat it at the primary",
 }
+_KEPT_AT_PRIMARY = (
+    "the object was kept in its bucket, and is an ordinary object since the promotion"
+)
 _DISCARD_HELP = "Delete the listed objects and the list for good."
 
 
@@ -42,7 +46,7 @@ def show_unsent(
     if as_json:
         print_json({"entries": rows})
     elif entries := decode_response(list[responses.UnsentWrite], rows):
-        _print_entries(entries)
+        _print_entries(entries, is_standby=status.role == "standby")
     else:
         _print_empty_list(status)
     if status.role == "standby" and status.lag_s is None:
@@ -53,7 +57,7 @@ def name_entry(entry: responses.UnsentWrite) -> str:
     return "/".join(filter(None, (entry.bucket, entry.key)))
 
 
-def _print_entries(entries: Iterable[responses.UnsentWrite]) -> None:
+def _print_entries(entries: Iterable[responses.UnsentWrite], *, is_standby: bool) -> None:
     rows = [
         (
             each.kind,
@@ -67,7 +71,8 @@ def _print_entries(entries: Iterable[responses.UnsentWrite]) -> None:
     print_rows(("kind", "name", "versions", "size", "written"), rows)
     kinds = {row[0] for row in rows}
     print_line()
-    for kind, meaning in _MEANINGS.items():
+    meanings = _MEANINGS if is_standby else _MEANINGS | {UnsentKind.KEPT: _KEPT_AT_PRIMARY}
+    for kind, meaning in meanings.items():
         if kind in kinds:
             print_line(f"{kind}: {meaning}.")
     print_line("When you have what you need, run `holdfast standby unsent --discard`.")
@@ -85,7 +90,14 @@ def _discard(api: AdminApi, yes: bool) -> None:
         _print_empty_list(status)
         return
     writes = format_count(status.own_unsent, "unsent write")
-    print_line(f"This deletes the list of {writes} and their objects. You cannot get them back.")
+    objects = "their objects" if status.role == "standby" else f"the bucket {UNSENT_BUCKET}"
+    print_line(f"This deletes the list of {writes} and {objects}. You cannot get them back.")
+    if status.role != "standby":
+        print_line("Kept objects stay, because they are ordinary objects at a primary.")
+    if status.retained:
+        print_line(
+            "Locked versions stay in their buckets, and `holdfast standby` lists them as retained."
+        )
     confirm("Delete them?", yes)
     while decode_response(responses.DiscardResult, send_command(api, "DELETE", "/unsent")).more:
         pass

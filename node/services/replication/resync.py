@@ -140,9 +140,8 @@ class ResyncJob:
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
             if self._cluster.is_leader() and not self._job.paused:
-                await (
-                    self._start_scans_after_promotion()
-                )  # first: it skips buckets with a newer scan
+                # First, because it skips buckets with a newer scan.
+                await self._start_scans_after_promotion()
             await store_delivery_failures(self._objects, self._scans, self._reports)
             if not self._cluster.is_leader():
                 self._request_count = -1

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import enum
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeVar
 
 from node.base.errors import PreconditionFailed
 from node.base.model.buckets import BucketInfo
@@ -14,7 +15,7 @@ from node.base.model.versions import VERSIONING
 from node.services.backup.contents import BucketRecord
 from node.services.objects.store import ObjectStore
 from node.services.standby.key_copier import BucketReplaced, KeyCopier, KeyOutcome
-from node.services.standby.key_differences import list_whole_keys
+from node.services.standby.key_differences import find_differences, list_whole_keys
 from node.services.standby.key_messages import (
     ChangedMeanwhile,
     DescribeBucket,
@@ -24,6 +25,7 @@ from node.services.standby.key_source import LocalData, is_copied_bucket, to_buc
 from node.services.standby.unsent import Rejoin, UnsentStore
 from node.services.standby.version_ranges import find_bucket, new_deadline
 
+T = TypeVar("T")
 _CONCURRENT_KEYS = 16
 
 
@@ -67,6 +69,8 @@ class BucketCopier:
         if wanted is None:
             outcome = BucketOutcome.EQUAL
         elif info is not None and is_same:
+            if rejoin is not None and not is_equal:
+                await self._move_exposed_keys(name, rejoin)
             outcome = await self._configure(info, wanted.settings, rejoin, may_delete=may_delete)
         else:
             outcome = await self._create(info, wanted, rejoin)
@@ -74,6 +78,21 @@ class BucketCopier:
             deadline = new_deadline(self._objects)
             await self._entries.remove(UnsentKind.KEPT, name, "", deadline=deadline)
         return outcome
+
+    async def _move_exposed_keys(self, name: str, rejoin: Rejoin) -> None:
+        """An unsent object may rely on an unsent setting, such as the removal of a public policy."""
+        if name in rejoin.overflowed:
+            after: str | None = ""
+            while after is not None:
+                page = await find_differences(LocalData(self._objects), self._primary, name, after)
+                await self._move_unsent(name, page.keys, rejoin)
+                after = page.next_after
+        elif (name, "") in rejoin.changed:
+            keys = sorted(key for bucket, key in rejoin.changed if bucket == name and key)
+            await self._move_unsent(name, keys, rejoin)
+
+    async def _move_unsent(self, name: str, keys: list[str], rejoin: Rejoin) -> None:
+        await _run_for_keys(lambda key: self._keys.move_unsent(name, key, rejoin), keys)
 
     async def _remove(
         self, info: BucketInfo, rejoin: Rejoin | None, *, is_unsent: bool
@@ -163,13 +182,7 @@ class BucketCopier:
         after: str | None = ""
         while after is not None:
             found, after = await list_whole_keys(local, name, after, with_stand_ins=True)
-            keys = list(found)
-            for at in range(0, len(keys), _CONCURRENT_KEYS):
-                batch = map(sync, keys[at : at + _CONCURRENT_KEYS])
-                for outcome in await asyncio.gather(*batch, return_exceptions=True):
-                    if isinstance(outcome, BaseException):
-                        raise outcome
-                    outcomes.add(outcome)
+            outcomes.update(await _run_for_keys(sync, list(found)))
         return outcomes
 
     async def _has_keys(self, name: str) -> bool:
@@ -180,3 +193,15 @@ class BucketCopier:
         created_s = info.created_s if info else 0.0
         entry = UnsentEntry(kind=kind, bucket=name, key="", modified_s=created_s)
         await self._entries.add(entry, deadline=new_deadline(self._objects))
+
+
+async def _run_for_keys(run: Callable[[str], Awaitable[T]], keys: list[str]) -> list[T]:
+    """After an error, no call is still running."""
+    results: list[T] = []
+    for at in range(0, len(keys), _CONCURRENT_KEYS):
+        batch = map(run, keys[at : at + _CONCURRENT_KEYS])
+        for result in await asyncio.gather(*batch, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+            results.append(result)
+    return results

@@ -8,7 +8,6 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from node.base.errors import HoldfastError
-from node.base.model.replication import REPLICATION
 from node.base.model.standby import (
     ROLE_LEASE_S,
     PromotionPlan,
@@ -21,8 +20,8 @@ from node.runtime.interfaces import Rng
 from node.services.standby import messages, roles
 from node.services.standby.documents import FollowerState
 from node.services.standby.follower import FollowerServices
-from node.services.standby.interfaces import LinkRefused
-from node.services.standby.peer import PrimaryRolledBack
+from node.services.standby.interfaces import UNKNOWN_LINK, LinkRefused
+from node.services.standby.peer import BothAreStandbys, PrimaryRolledBack
 from node.services.standby.token import Invitation, decode_token, encode_token
 from node.services.standby.watch import HELLO_TIMEOUT_S, INVITATION_S, LinkWatch
 
@@ -129,9 +128,15 @@ class StandbyControl:
             await self._peer.call(
                 invited, join, bool, deadline=self._limit(deadline, 2 * HELLO_TIMEOUT_S)
             )
-        except HoldfastError:
-            if not await self._is_accepted(link, deadline):  # or else only the response was lost
-                raise
+        except HoldfastError as error:
+            if await self._is_accepted(link, deadline):  # only the response was lost
+                return
+            if UNKNOWN_LINK in str(error):
+                raise LinkRefused(
+                    "The primary does not know this token: it has been used, withdrawn or replaced. "
+                    "Run `holdfast standby invite` on the primary again."
+                ) from None
+            raise
 
     async def _is_accepted(self, link: StandbyLink, deadline: float) -> bool:
         try:
@@ -169,14 +174,19 @@ class StandbyControl:
 
     # ---- promotion ----
     async def plan_promotion(self, *, deadline: float) -> PromotionPlan:
-        link, reason = await self._read_link(deadline), ""
+        link, fault = await self._read_link(deadline), None
         if link.role is Role.STANDBY:
             try:
                 await self._check_primary(link, deadline)
             except HoldfastError as error:
-                reason = str(error).rstrip(".")
-        status = await self.read_status(deadline=deadline)
-        return PromotionPlan(is_planned=not reason, reason=reason, status=status)
+                fault = error
+        return PromotionPlan(
+            is_planned=fault is None,
+            reason=str(fault or "").rstrip("."),
+            is_outdated=isinstance(fault, BothAreStandbys) and fault.is_outdated,
+            is_unlinked=UNKNOWN_LINK in str(fault),
+            status=await self.read_status(deadline=deadline),
+        )
 
     async def _check_primary(self, link: StandbyLink, deadline: float) -> roles.Side:
         """Raises unless the primary responds, and has everything that this store has."""
@@ -196,19 +206,6 @@ class StandbyControl:
         if link.role is not Role.STANDBY:
             return
         await (self._fail_over if failover else self._switch)(link, deadline)
-        with suppress(HoldfastError):  # otherwise the daily scan finds them
-            await self._queue_pending_replicas(deadline)
-
-    async def _queue_pending_replicas(self, deadline: float) -> None:
-        """Versions that awaited bucket replication at the former primary are in no outbox here."""
-        objects = self._services.objects
-        after: str | None = ""
-        while after is not None:
-            page = await objects.buckets.list_page(
-                after, 1000, setting=REPLICATION, deadline=deadline
-            )
-            objects.replication.buckets_to_rescan.update(each.name for each in page.buckets)
-            after = page.next_after
 
     async def _fail_over(self, link: StandbyLink, deadline: float) -> None:
         fork_s = (await self._read_state(link, deadline)).complete.primary_s

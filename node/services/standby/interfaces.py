@@ -8,6 +8,12 @@ from typing import Protocol
 from node.base.errors import CodedError
 from node.base.model.standby import StandbyLink
 
+UNKNOWN_LINK = "does not know this link: it has removed the link, or is a new or emptied store"
+IS_COPY = (
+    "this is a copy of a store, which takes no part in the link. If it replaces the original for good, run "
+    "`holdfast drive choose` and restart it"
+)
+
 
 class LinkRefused(CodedError):
     """The other store responded, but does not accept the link or the call. The message is for the operator."""
@@ -22,6 +28,10 @@ CallHandler = Callable[[StandbyLink, bytes, float], Awaitable[bytes]]
 
 class LinkStore(Protocol):
     """Stores this store's side of the link."""
+
+    @property
+    def is_copy(self) -> bool:
+        """Whether this is a served copy of a store, which must not speak for its original."""
 
     def get_cached(self) -> StandbyLink | None:
         """Returns what this process knows, without waiting. It is cheap enough for every request."""

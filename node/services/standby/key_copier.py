@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from node.base.errors import ClientError, PreconditionFailed
@@ -78,8 +79,9 @@ class KeyCopier:
         self._primary = primary
         self._entries = unsent
         self._windows = KeyWindows(objects, primary)
+        self._early_windows = KeyWindows(objects, primary, needs_settings=False)
         self._slots = asyncio.Semaphore(SHARED_RANGES)
-        self._unsent = UnsentVersions(objects, self._windows, unsent, self._slots)
+        self._unsent = UnsentVersions(objects, self._early_windows, unsent, self._slots)
 
     async def sync(
         self,
@@ -111,6 +113,19 @@ class KeyCopier:
                 break
             await self._apply(run, window)
         return run.finish()
+
+    async def move_unsent(self, bucket: str, key: str, rejoin: Rejoin) -> None:
+        """Moves the key's unsent versions to UNSENT_BUCKET, and copies nothing. The bucket's settings may differ."""
+        rule = UnsentRule(bucket, key, rejoin)
+        await self._unsent.preserve(rule, may_stay=False)
+        async for window in self._early_windows.compare(Change(bucket, key, ALL_VERSIONS)):
+            copier = VersionCopier(
+                objects=self._objects, info=window.info, key=key, current=window.current
+            )
+            for one in window.extra:
+                if rule.may_be_unsent(one.record):
+                    with suppress(ObjectLocked):  # the key's own copy reports it
+                        await copier.delete(one)
 
     async def review_kept(self) -> None:
         """Removes the KEPT entries of what the primary has received since, as it does after a failback.

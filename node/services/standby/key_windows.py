@@ -70,7 +70,11 @@ class Window:
 
 
 class KeyWindows:
-    def __init__(self, objects: ObjectStore, primary: PrimaryData) -> None:
+    def __init__(
+        self, objects: ObjectStore, primary: PrimaryData, *, needs_settings: bool = True
+    ) -> None:
+        """With `needs_settings`, a comparison raises BucketDiffers until the bucket's settings have been copied."""
+        self._needs_settings = needs_settings
         self._objects = objects
         self._primary = primary
 
@@ -162,11 +166,15 @@ class KeyWindows:
             state.until, request.after, request.until
         ):
             raise TargetFailed("the primary has described other versions than those requested")
-        if state.created_s == info.created_s and (
-            (state.is_versioned and VERSIONING not in info.settings)
-            or (state.has_object_lock and OBJECT_LOCK not in info.settings)
-            # An object must not arrive before the policy that was to hide it.
-            or state.settings_digest != digest_settings(info)
+        if (
+            self._needs_settings
+            and state.created_s == info.created_s
+            and (
+                (state.is_versioned and VERSIONING not in info.settings)
+                or (state.has_object_lock and OBJECT_LOCK not in info.settings)
+                # An object must not arrive before the policy that was to hide it.
+                or state.settings_digest != digest_settings(info)
+            )
         ):
             raise BucketDiffers(f"the settings of the bucket {info.name} have not been copied yet")
         return asked_at, state

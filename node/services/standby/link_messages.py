@@ -38,7 +38,6 @@ class Refusal(bytes, enum.Enum):
 
     UNKNOWN_LINK = b"holdfast-link: unknown link"
     OWN_REQUEST = b"holdfast-link: own request"
-    COPY = b"holdfast-link: copy of a store"
     OLDER_PROTOCOL = b"holdfast-link: older protocol"  # of the store that responds
     NEWER_PROTOCOL = b"holdfast-link: newer protocol"
 

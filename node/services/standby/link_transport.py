@@ -17,7 +17,13 @@ from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
 from node.runtime.observe.log import get_logger
 from node.services.standby import link_messages as wire
-from node.services.standby.interfaces import CallHandler, LinkRefused, LinkStore
+from node.services.standby.interfaces import (
+    IS_COPY,
+    UNKNOWN_LINK,
+    CallHandler,
+    LinkRefused,
+    LinkStore,
+)
 from node.services.standby.link_messages import Refusal, Request, Response
 
 CALLS, CALLS_WAITING = 32, 4096
@@ -31,18 +37,11 @@ _NAMED_URLS = 3  # in an error
 _REFUSED = "LinkRefused"
 
 _REFUSALS: dict[bytes, str] = {
-    Refusal.UNKNOWN_LINK.value: "does not know this link",
+    Refusal.UNKNOWN_LINK.value: UNKNOWN_LINK,
     Refusal.OWN_REQUEST.value: "leads to this store itself",
-    Refusal.COPY.value: "is a copy of a store, which takes no part in the link",
     Refusal.OLDER_PROTOCOL.value: "runs an older release with another link protocol: upgrade that store",
     Refusal.NEWER_PROTOCOL.value: "runs a newer release with another link protocol: upgrade this store",
 }
-
-
-class GuardedLinkStore(LinkStore, Protocol):
-    @property
-    def is_copy(self) -> bool:
-        """Whether this is a served copy of a store, which must neither call nor respond."""
 
 
 class Sender(Protocol):
@@ -54,9 +53,7 @@ class Sender(Protocol):
 class HttpTransport:
     """Implements `Transport`. It may send a call to several nodes, so calls must be idempotent."""
 
-    def __init__(
-        self, links: GuardedLinkStore, cluster_id: bytes, send: Sender, clock: Clock
-    ) -> None:
+    def __init__(self, links: LinkStore, cluster_id: bytes, send: Sender, clock: Clock) -> None:
         self._links = links
         self._cluster_id = cluster_id
         self._send = send
@@ -71,7 +68,7 @@ class HttpTransport:
 
     async def call(self, link: StandbyLink, message: bytes, *, deadline: float) -> bytes:
         if self._links.is_copy:
-            raise LinkRefused("this is a copy of a store, which takes no part in the link")
+            raise LinkRefused(IS_COPY)
         if not link.peer_urls:
             raise Unavailable("the address of the other store is not known")
         if len(message) > wire.MAX_REQUEST_BYTES:
@@ -215,7 +212,7 @@ class LinkEndpoint:
     """Authenticates the other store's requests and passes them to `handler`."""
 
     def __init__(
-        self, links: GuardedLinkStore, handler: CallHandler, cluster_id: bytes, clock: Clock
+        self, links: LinkStore, handler: CallHandler, cluster_id: bytes, clock: Clock
     ) -> None:
         self._links = links
         self._handler = handler
@@ -229,8 +226,6 @@ class LinkEndpoint:
         """Returns a sealed response or a refusal. Raises Unavailable if this node cannot tell who is calling."""
         if refusal := wire.check_header(sealed, self._cluster_id):
             return refusal
-        if self._links.is_copy:
-            return Refusal.COPY
         if not self._links.is_known:
             raise Unavailable("the identities are not loaded yet")
         link = self._links.get_cached()

@@ -23,6 +23,17 @@ class PrimaryRolledBack(LinkRefused):
         )
 
 
+class BothAreStandbys(LinkRefused):
+    """One of them has returned to a state from before its promotion."""
+
+    def __init__(self, *, is_outdated: bool) -> None:
+        newer = "the other store" if is_outdated else "this store"
+        super().__init__(
+            f"Both stores are standbys, so neither takes writes. Promote {newer}, which has the newer data."
+        )
+        self.is_outdated = is_outdated
+
+
 class Peer:
     """The other store, as this one deals with it."""
 
@@ -53,7 +64,7 @@ class Peer:
         if reply.is_answered:
             return messages.decode(reply.body, kind), reply.sender
         if reply.sender.role is Role.STANDBY:
-            raise LinkRefused("Both stores are standbys. Promote one of them.")
+            raise BothAreStandbys(is_outdated=reply.sender.term > link.term)
         if reply.sender.term < link.term:
             raise PrimaryRolledBack()
         raise Unavailable("the stores are changing roles")

@@ -52,6 +52,13 @@ class Responder:
     async def handle_call(self, link: StandbyLink, message: bytes, deadline: float) -> bytes:
         call = messages.decode(message, messages.Call)
         request, sender = call.request, call.sender
+        if self._peer.links.is_copy:
+            # If it has the original's address, applications may be writing to it, so it steps down too.
+            await self._peer.meet(link, sender, deadline=deadline)
+            raise LinkRefused(
+                "The other store is a copy, which takes no part in the link. If it replaces its original for good, "
+                "run `holdfast drive choose` there and restart it."
+            )
         if isinstance(request, messages.Join):
             return self._reply(await self._accept_standby(link, sender, request, deadline))
         if sender.cluster_id != link.peer_id:

@@ -206,9 +206,10 @@ def _undoes_change(rule: UnsentRule, window: Window) -> bool:
     """Returns whether following the primary brings back a deleted version, or other tags, ACL or protection."""
     assert rule.rejoin is not None
     fork_ns = rule.rejoin.fork_s * 1e9
+    # Without versioning, a missing version may be one that a moved write had replaced.
+    missing = window.missing if VERSIONING in window.info.settings else []
     return any(
-        one.record.mtime_ns < fork_ns and window.find_replaced(one) is None
-        for one in window.missing
+        one.record.mtime_ns < fork_ns and window.find_replaced(one) is None for one in missing
     ) or any(
         _set_by_clients(ours.state) != _set_by_clients(theirs) for ours, theirs in window.changed
     )

@@ -16,6 +16,7 @@ from node.base.model.standby import (
 from node.cluster.quorum.cluster import Cluster
 from node.services.standby import messages, roles
 from node.services.standby.documents import Contact, FollowerState, LinkDocuments
+from node.services.standby.interfaces import IS_COPY
 from node.services.standby.peer import Peer
 from node.services.standby.roles import Side
 from node.services.standby.unsent import UnsentStore
@@ -118,6 +119,8 @@ class LinkWatch:
         progress = contact.progress
         if link.role is Role.STANDBY:
             progress = (await self._read_state(link, deadline)).progress
+        if self._peer.links.is_copy:
+            contact, progress = replace(contact, error=IS_COPY), replace(progress, error="")
         return StandbyStatus(
             now_s=self._peer.now(),
             role=link.role,

@@ -95,6 +95,8 @@ class PromotionPlan(ApiModel):
 
     planned: bool
     reason: str = ""
+    outdated: bool = False  # the other store is a standby too, and has newer data
+    unlinked: bool = False  # the other store refuses the link, so a promotion would not stop it
     status: Standby
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.api.admin.models import ClusterStatus
 from node.app.status.problems.data import FIND_UNREADABLE
 from node.app.status.reports import NodeReport
+from node.base.model.standby import Role
 from node.runtime.observe.failure_streaks import LASTING_S
 from node.runtime.observe.problems import Problem, make_problem
 from node.services.jobs.catalog import SCHEDULES
@@ -59,6 +60,8 @@ def _list_problems_in_status(
         yield make_problem(
             "JobBlocked", "rebalance", f"rebalancing is blocked ({move.problem})", kind="job"
         )
+    if any(report.standby and report.standby.role is Role.STANDBY for report in reports):
+        return  # the remaining jobs do not run here, and their faults are from before a switch
     if reason := status.lifecycle.problem:
         yield make_problem(
             "JobBlocked", "lifecycle", f"lifecycle is blocked ({reason})", kind="job"

@@ -42,7 +42,7 @@ class Store(InProcessCluster):
     node_type = LinkedNode
 
     def __init__(self, network, name, **options):
-        super().__init__(**options)
+        super().__init__(has_layout=True, **options)
         self.network, self.name = network, name
         self.urls = [f"http://{name}-{number}" for number in range(1, len(self.names) + 1)]
 

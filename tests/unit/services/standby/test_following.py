@@ -302,7 +302,7 @@ def test_a_token_admits_one_empty_store_for_an_hour():
         token = await pair.link()
         await follow(b, token)
         await b.restore(empty)
-        with pytest.raises(CodedError):
+        with pytest.raises(CodedError, match="has been used"):
             await follow(b, token)
 
     run_pair(scenario, is_linked=False)
@@ -340,4 +340,43 @@ def test_an_object_arrives_after_the_identities_and_settings_that_it_was_written
         }
 
     monkeypatch.setattr(IdentityCopier, "sync", sync_unless_stuck)
+    run_pair(scenario)
+
+
+def test_of_two_standbys_the_one_with_the_newer_data_is_named():
+    async def scenario(pair):
+        a, b = pair.a, pair.b
+        snapshot = await b.take_snapshot()
+        await b.promote()
+        await b.write("plain", "newer", b"1")
+        await pair.catch_up(a)
+        await b.restore(snapshot)
+        plans = [await each.control(lambda c, d: c.plan_promotion(deadline=d)) for each in (a, b)]
+        assert [each.is_outdated for each in plans] == [False, True]
+        assert "Promote this store" in plans[0].reason
+        await a.promote(failover=True)
+        await pair.catch_up(b)
+        assert await b.read("plain", "newer") == b"1"
+
+    run_pair(scenario)
+
+
+def test_a_removed_link_or_a_served_copy_is_named_before_a_promotion():
+    async def scenario(pair):
+        await pair.a.control(lambda c, d: c.remove(deadline=d))
+        plan = await pair.b.control(lambda c, d: c.plan_promotion(deadline=d))
+        assert plan.is_unlinked and "has removed the link" in plan.reason
+        pair.b.node(1).engine.identity.standby_link.is_copy = True
+        assert "drive choose" in (await pair.b.status()).contact_error
+
+    run_pair(scenario)
+
+
+def test_a_copy_at_the_primarys_address_is_not_followed_but_steps_down():
+    async def scenario(pair):
+        pair.a.node(1).engine.identity.standby_link.is_copy = True
+        await pair.wait_for(pair.b, lambda s: "`holdfast drive choose` there" in s.contact_error)
+        await pair.b.promote(failover=True)
+        await pair.wait_for(pair.a, lambda s: s.role is Role.STANDBY)
+
     run_pair(scenario)

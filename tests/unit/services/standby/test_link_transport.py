@@ -163,7 +163,6 @@ OTHER = replace(LINK, secret=b"x" * 32)
         (Links(None, None), RESPONDER, LinkRefused, "does not know this link"),
         (Links(), CALLER, LinkRefused, "leads to this store itself"),
         (Links(None, None), CALLER, LinkRefused, "leads to this store itself"),
-        (Links(is_copy=True), RESPONDER, LinkRefused, "is a copy"),
         (Links(None, None, is_known=False), RESPONDER, Unavailable, r"not ready \(status 503\)"),
     ],
 )

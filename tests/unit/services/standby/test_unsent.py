@@ -11,6 +11,7 @@ import pytest
 from node.base.errors import CodedError
 from node.base.model.object_lock_rules import RetentionMode
 from node.base.model.standby import UNSENT_BUCKET
+from node.services.objects.store import ObjectStore
 from node.services.standby.key_copier import KeyOutcome
 from node.services.standby.key_messages import BucketDiffers
 from node.services.standby.unsent import Rejoin
@@ -163,6 +164,30 @@ def test_versioning_that_was_not_sent_is_undone_after_its_versions_are_moved() -
         await pair.assert_equal()
         moved = {"bucket/k": [b"unsent"], "bucket/own": [b"unsent"] * 2}
         assert await pair.standby.contents(UNSENT_BUCKET) == moved
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("has_overflowed", [False, True])
+def test_a_policy_that_comes_back_exposes_no_unsent_object(has_overflowed, monkeypatch) -> None:
+    configure, exposed = ObjectStore.configure_bucket, []
+
+    async def scenario(pair: Pair) -> None:
+        async def note_contents(*arguments, **options):
+            exposed.append(await pair.standby.contents("bucket"))
+            return await configure(*arguments, **options)
+
+        fork_s = await fork(pair, {"policy": "public"}, "sent")
+        await pair.standby.configure("bucket", policy="private")
+        await pair.standby.write("bucket", "secret", b"unsent")
+        rejoin = Rejoin(fork_s, frozenset({("bucket", ""), ("bucket", "secret")}))
+        if has_overflowed:
+            rejoin = Rejoin(fork_s, overflowed=frozenset({"bucket"}))
+        monkeypatch.setattr(ObjectStore, "configure_bucket", note_contents)
+        await pair.compare(rejoin)
+        await pair.assert_equal()
+        assert [list(each) for each in exposed] == [["sent"]]
+        assert await pair.standby.contents(UNSENT_BUCKET) == {"bucket/secret": [b"unsent"]}
 
     run(scenario)
 
