@@ -41,6 +41,7 @@ def build_main_process_jobs(
     is_copy = node.formation.bootstrap.finder.copies.lineage.is_copy
     engine.cold.may_change_targets = not is_copy
     maintenance.resync.get_promotion_s = engine.write_gate.get_promotion_s
+    maintenance.migration.get_promotion_s = engine.write_gate.get_promotion_s
     engine.identity.standby_link.is_copy = is_copy
     voters = VoterChanger(
         me=engine.topology.me,

@@ -14,8 +14,8 @@ claim for its peers, on top of this protocol.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -109,6 +109,7 @@ class MigrationWorker:
         self._handle = handle
         self._log = log
         self._next_run_at = 0.0
+        self.get_promotion_s: Callable[[], float] = lambda: 0.0  # 0 if the store was no standby
         self.has_migrations = False  # as of the last run
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
         self._yields_until: dict[str, float] = {}  # by target
@@ -161,6 +162,8 @@ class MigrationWorker:
             )
             if job is not None and job.ends and self._cluster.is_leader():
                 await self._cleanup.run(job)
+            if job is not None and await self._drop_if_failed_over(job):
+                job = None
             self._report_progress(bucket, job)
             if job is None or job.ends or job.paused or job.is_between_tasks:
                 return False
@@ -206,6 +209,19 @@ class MigrationWorker:
         progress.add(max(done - progress.done, 0))
         progress.done = done  # each task counts from zero
         progress.blocked = "the migration is paused" if job.paused else job.waits
+
+    async def _drop_if_failed_over(self, job: MigrationJob) -> bool:
+        """As a standby, this store got the other one's bucket, and did not learn what clients deleted there."""
+        if job.ends or job.recheck or job.begun_s >= self.get_promotion_s():
+            return False
+        with suppress(NoSuchBucket):
+            info = await self._objects.head_bucket(job.bucket, deadline=self._new_deadline())
+            if MIGRATION in info.settings:
+                return False
+        await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
+        await self._job_store.delete(job.bucket, deadline=self._new_deadline())
+        self._log.warning("migration ended by a failover", bucket=job.bucket)
+        return True
 
     async def _confirm_bucket_or_drop_job(self, job: MigrationJob) -> bool:
         """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it.

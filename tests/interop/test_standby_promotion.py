@@ -167,3 +167,38 @@ def test_lifecycle_rules_run_only_at_the_primary(servers):
     until("the new primary expires it", lambda: not is_listed(standby))
     catch_up(primary)
     assert not is_listed(primary)
+
+
+def test_failover_ends_a_migration_and_a_new_one_completes_it(servers):
+    source = Holdfast(servers, "source")
+    source.s3.create_bucket(Bucket="moving")
+    source.s3.put_object(Bucket="moving", Key="old", Body=b"old")
+    old, new = (
+        start_store(servers, HOLDFAST_REPLICATION_TARGETS=f"source={source.target}")
+        for _ in range(2)
+    )
+    link(old, new)
+    old.command("migrate", "start", "source", "moving", "--paused")
+    catch_up(new)
+    assert "still migrating moving" in new.command("standby", "promote", "--yes", code=1)
+    old.stop()
+    new.command("standby", "promote", "--yes")
+    old.start()
+    wait_for_status(old, role="standby")
+    catch_up(old)
+    assert list_unsent(old) == {("moving", ""): {"undone"}}
+    old.command("standby", "promote", "--yes")
+    until("the migration to end", lambda: "migration ended by a failover" in old.log())
+    old.command("migrate", "start", "source", "moving", "--objects-only")
+    old.command("migrate", "verify", "moving")
+    catch_up(new)
+    assert read(new.s3, "moving", "old") == b"old"
+
+
+def test_name_of_the_bucket_for_unsent_objects_is_reserved(servers):
+    primary, standby = start_store(servers), start_store(servers)
+    primary.s3.create_bucket(Bucket="holdfast-unsent")
+    assert "holdfast-unsent" in primary.command("standby", "invite", code=1)
+    primary.s3.delete_bucket(Bucket="holdfast-unsent")
+    link(primary, standby)
+    assert "InvalidBucketName" in find_error(primary.s3.create_bucket, Bucket="holdfast-unsent")

@@ -107,6 +107,11 @@ def _fail_over(api: AdminApi, plan: responses.PromotionPlan, yes: bool, force: b
 def _send_promotion(api: AdminApi, *, failover: bool) -> None:
     try:
         send_command(api, "POST", "/promote", {"failover": failover})
+    except KeyboardInterrupt:
+        print_line(
+            "The promotion may still complete. `holdfast standby` shows the roles.", err=True
+        )
+        raise
     except RequestFailed as error:
         advice = "`holdfast standby` shows this store's role. It is safe to repeat the command"
         raise RequestFailed(f"{str(error).removesuffix('.')}. {advice}", error.status) from error
@@ -122,7 +127,10 @@ def _print_gaps(status: responses.Standby) -> None:
             "If you do not want them, discard them first."
         )
     if status.retained:
-        print_line("What `holdfast standby` lists as retained will be part of the primary again.")
+        print_line(
+            "What `holdfast standby` lists as retained will be part of the primary again, "
+            "and may hide what its keys have now."
+        )
 
 
 def _name_peer(status: responses.Standby) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 
 from node.base.errors import PreconditionFailed
-from node.base.model.buckets import BucketInfo
+from node.base.model.buckets import MIGRATION, BucketInfo
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.standby import ALL_VERSIONS, Change, UnsentEntry, UnsentKind
 from node.base.model.versions import VERSIONING
@@ -64,7 +64,8 @@ class BucketCopier:
             return await self._remove(info, rejoin, is_unsent=is_kept or is_in_log or is_late)
         is_same = info is not None and wanted is not None and info.created_s == wanted.created_s
         is_equal = wanted == (info and to_bucket_record(info))
-        if not is_equal and (is_in_log or (is_kept and not is_same)):
+        ends_migration = info is not None and MIGRATION in info.settings
+        if ends_migration or (not is_equal and (is_in_log or (is_kept and not is_same))):
             await self._record(UnsentKind.UNDONE, name, info)
         if wanted is None:
             outcome = BucketOutcome.EQUAL

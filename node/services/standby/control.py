@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.base.errors import HoldfastError
 from node.base.model.standby import (
     ROLE_LEASE_S,
+    UNSENT_BUCKET,
     PromotionPlan,
     Role,
     StandbyLink,
@@ -23,6 +24,7 @@ from node.services.standby.follower import FollowerServices
 from node.services.standby.interfaces import UNKNOWN_LINK, LinkRefused
 from node.services.standby.peer import BothAreStandbys, PrimaryRolledBack
 from node.services.standby.token import Invitation, decode_token, encode_token
+from node.services.standby.version_ranges import find_bucket
 from node.services.standby.watch import HELLO_TIMEOUT_S, INVITATION_S, LinkWatch
 
 _SECRET_BYTES = 32
@@ -55,6 +57,12 @@ class StandbyControl:
     async def invite(self, urls: Sequence[str], *, deadline: float) -> tuple[str, float]:
         """Returns a token and the time when it expires."""
         self._require_finalized()
+        if await find_bucket(
+            self._services.objects, UNSENT_BUCKET, fresh=True
+        ) and not await self._services.unsent.count(deadline=deadline):
+            raise LinkRefused(
+                f"A standby needs the bucket name {UNSENT_BUCKET} for itself. Move that bucket's objects and delete it."
+            )
         link = StandbyLink(
             secret=self._rng.bytes(_SECRET_BYTES),
             role=Role.PRIMARY,

@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TypeVar
 
 from node.api.s3.types import Request
-from node.base.model.standby import ALL_VERSIONS, Change
+from node.base.errors import CodedError
+from node.base.model.standby import ALL_VERSIONS, UNSENT_BUCKET, Change
 from node.base.model.versions import is_holdfast_version_id
 from node.services.standby.write_gate import WriteGate
 
@@ -32,6 +33,14 @@ async def run_change(
     assert request.operation is not None
     if gate.is_active and not request.operation.authorizes_itself:
         await gate.admit(request.deadline)
+    if (
+        request.bucket == UNSENT_BUCKET
+        and request.operation.name == "CreateBucket"
+        and gate.links.get_cached()
+    ):
+        raise CodedError(
+            "InvalidBucketName", "This name is reserved while the store has a standby."
+        )
     change_request = gate.open_request()
     try:
         result = await handler(request)
