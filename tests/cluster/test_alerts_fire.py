@@ -131,7 +131,7 @@ def test_alerts_fire_on_power_loss_and_clear_on_return(
 
 
 def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypatch) -> None:
-    """Commands that do not apply to a healthy cluster of one pool without replication or Vault must be refused."""
+    """Commands that do not apply to a healthy cluster of one pool without other stores or Vault must be refused."""
     monkeypatch.chdir(tmp_path)  # `holdfast support` writes a file
     world, ran = cluster.world, set()
     with create_root_s3_client(world, 1) as s3:
@@ -156,6 +156,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
     ):
         command = " ".join(words).replace("BUCKET", "photos")
         command = command.replace("jobs resume NAME", "jobs resume scrub")
+        command = command.replace("address URL", f"address {settings['HOLDFAST_ENDPOINT']}")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
         command = re.sub(r"--to \d\S+", f"--to {datetime.now(UTC).isoformat()}", command)
         # These stop a node or need a stopped one. See test_node_commands.py, test_salvage_mid_rebuild.py and
@@ -173,6 +174,10 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
                 "drive rebuild",
                 "layout set",
                 "replication",
+                "standby --wait",
+                "standby address",
+                "standby promote",
+                "standby verify",
                 "locks release",
                 "pool add",
                 "pool drain",

@@ -21,9 +21,8 @@ from node.base.limits import MIB
 from node.cluster.rpc.errors import decode_error, encode_error
 
 MAX_UNSENT_BYTES = 64 * MIB  # a larger backlog closes the connection
-LARGE_RESPONSE_BYTES = (
-    1 * MIB
-)  # waits until the backlog is sent, because a few of them would exceed it
+# A larger response waits until the backlog is sent, because a few of them would exceed its limit.
+LARGE_RESPONSE_BYTES = 1 * MIB
 
 Response = bytes | Awaitable[bytes]
 Handler = Callable[[bytes], Response]
