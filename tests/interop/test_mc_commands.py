@@ -77,7 +77,7 @@ def test_an_unsupported_command_names_the_alternative(clients, results):
         "admin cluster bucket import s s-bucket-metadata.zip": "holdfast bucket import",
         "admin kms key status s": "holdfast encryption",
         "admin decommission status s": "holdfast pool",
-        "admin replicate info s": "HOLDFAST_REPLICATION_TARGETS",
+        "admin replicate info s": "holdfast standby",
         "replicate status s/history": "holdfast replication status",
         "ilm tier ls s": "HOLDFAST_STORAGE_CLASSES",
     }.items():
