@@ -84,7 +84,7 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
         await set_role(world, role, peer_urls=(PRIMARY_URL,))
         assert changes
         changes.clear()
-        stranger, methods = Client(world, "nobody", "a wrong secret"), {}
+        unauthorized, methods = Client(world, "nobody", "a wrong secret"), {}
         for sample in s3_requests("0" * 32, "etag"):
             if sample.name.startswith("PostObject"):
                 kind = {"content-type": "multipart/form-data; boundary=x"}
@@ -95,7 +95,7 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
                 methods[sample.name] = sample.method
                 is_read = sample.name.startswith(("Get", "Head", "List", "Options"))
                 assert is_refusal(await ask(sample)) != is_read, sample.name
-                assert not is_refusal(await ask(sample, stranger)), sample.name
+                assert not is_refusal(await ask(sample, unauthorized)), sample.name
         assert len(methods) >= len(IMPLEMENTED) - 3
         for row in CONTROL:
             path, account = "/v20180820/tags/arn:aws:s3:::bucket", "0" * 12
@@ -113,7 +113,7 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
             else:
                 response = await ask(sample)
                 assert is_refusal(response) or route.startswith((*GATED_BELOW.split(),)), route
-                assert not is_refusal(await ask(sample, stranger)), route
+                assert not is_refusal(await ask(sample, unauthorized)), route
         assert allowed == set(ALLOWED.split())
         assert (
             await world.client.request(1, "POST", "/admin/v1/heal/scrub", port=CONSOLE_PORT)

@@ -3,7 +3,7 @@
     standby/changes/NODE/NUMBER     an outbox document (node.services.events.event_outbox)
     standby/overflow/BUCKET         the log had no room for a change of this bucket
 
-A change is noted after its commit, so whoever reads the note and then the key finds that write or a later one. The
+A change is logged after its commit, so a read of the log and then of the key finds that write or a later one. The
 standby deletes a marker before it compares the bucket, so a marker that exists after a commit also covers it.
 """
 

@@ -242,7 +242,7 @@ class StandbyControl:
             is_equal = not (status.own_unsent or status.progress.retained)
             await call(messages.HandOver(switch_id, is_equal))  # its response promotes this store
         except HoldfastError:
-            with suppress(HoldfastError):  # it also resumes by itself
+            with suppress(HoldfastError):  # otherwise the pause expires
                 await call(messages.Resume(switch_id))
             if (await self._read_link(deadline)).role is Role.STANDBY:
                 raise

@@ -15,7 +15,7 @@ from node.base.errors import HoldfastError
 from node.base.model.standby import ALL_VERSIONS, Change
 from node.services.standby.documents import Moment
 
-COPIES_AT_ONCE = 256  # enough for a thousand small objects a second at a round trip of 100 ms
+COPIES_AT_ONCE = 256  # most of a small copy is spent waiting for round trips
 _MAX_SINGLE_VERSIONS = 4  # of one key; more are cheaper to copy by listing all
 _FIRST_RETRY_S, _MAX_RETRY_S = 0.25, 10.0
 _FAILURES_BEFORE_REPORT = 3

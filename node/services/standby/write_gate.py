@@ -119,7 +119,7 @@ class WriteGate:
         """Returns if the request may be acknowledged, and raises Unavailable otherwise."""
         link = self.links.get_cached()
         if link is not None and not link.peer_id:
-            # An open invitation delays no write. The log catches up by itself if it was just accepted.
+            # An open invitation delays no write. The log catches up automatically if it was just accepted.
             link = await self._confirm_link(deadline)
         if link is None or not link.peer_id:
             return
