@@ -116,5 +116,5 @@ def _format_time(seconds: float | None) -> str:
 COMMANDS: dict[str, Command] = {
     "list": _list_access_keys,
     "create": _create_access_key,
-    "remove": _remove_access_key,
+    "delete": _remove_access_key,
 }

@@ -79,8 +79,8 @@ def _member_path(group: str, user: str) -> str:
 
 COMMANDS: dict[str, Command] = {
     "list": _list_groups,
-    "add": _add_group,
-    "remove": _remove_group,
+    "create": _add_group,
+    "delete": _remove_group,
     "members": _list_members,
     "add-member": _add_member,
     "remove-member": _remove_member,

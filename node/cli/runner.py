@@ -6,8 +6,9 @@ import sys
 
 from node.base.config.settings import InvalidConfig
 from node.base.errors import ConfigError
-from node.cli.app import select_app
+from node.cli.catalog import ENTRIES
 from node.cli.client import RequestFailed
+from node.cli.loader import build_app
 from node.cli.serve import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping, print_line
 
@@ -20,7 +21,9 @@ def run_command() -> None:
     enable_output_escaping()
     try:
         words = normalize_minio_command_line(sys.argv[1:])
-        select_app(words[0] if words else "")(words)
+        entry = ENTRIES.get(words[0] if words else "")
+        is_enough = entry is not None and entry.name != "completion"
+        build_app([entry] if entry and is_enough else ENTRIES.values())(words)
     except InvalidConfig as error:
         print_line("holdfast: invalid configuration:", err=True)
         for problem in error.problems:

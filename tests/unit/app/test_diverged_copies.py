@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from node.app.launch.copies import record_choice
 from node.app.launch.folders import inspect_folders, read_drive_format
 from node.base.errors import ConfigError, HoldfastError
-from node.cli.app import select_app
+from node.cli.app import app
 from node.cluster.drives.divergence import group_into_copies
 from node.cluster.drives.format_file import decode_format, encode_format
 from node.cluster.drives.layout_sets import Slot
@@ -155,7 +155,7 @@ async def test_owner_chooses_between_clones_and_can_choose_again(is_original_res
         chosen, other = Path(command[2]), Path(command[4])
         before = snapshot(other)
         for _ in range(2):
-            assert CliRunner().invoke(select_app("drive"), command).exit_code == 0
+            assert CliRunner().invoke(app, command).exit_code == 0
         assert not waiting.recheck_drives(inspect_folders(waiting.settings.local_drive_paths))
         assert await start("a", "b") == await start("b", "a") == [chosen.name]
         assert [each.path for each in start.bootstrap.local if each.is_diverged] == [str(other)]

@@ -23,10 +23,10 @@ from typer.testing import CliRunner
 from node.api.admin import models
 from node.base.config.settings import InvalidConfig
 from node.base.errors import ALWAYS_NEEDED, ConfigError
-from node.cli.admin_commands import parse_drive_address
 from node.cli.admin_requests import AdminApi
 from node.cli.app import app
 from node.cli.client import RequestFailed, default_console_endpoint, load_client_config
+from node.cli.drives import parse_drive_address
 from node.cli.help_examples import EXAMPLES
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.console_server import blocked_rebuild

@@ -1,0 +1,45 @@
+"""`holdfast status`: shows the health of the cluster."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from node.cli import responses
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    print_json,
+)
+from node.cli.client import RequestFailed, decode_response
+from node.cli.status_output import describe_passed_check, list_actions, print_status
+from node.cli.terminal_output import make_plain_console, print_line
+
+
+def show_status(
+    api: AdminApi,
+    as_json: AsJson = False,
+    check: Annotated[
+        bool,
+        typer.Option(
+            "--check",
+            help="Print only what you have to do, and exit with code 1 if there is anything.",
+        ),
+    ] = False,
+) -> None:
+    """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
+    response = api.request("GET", "/cluster")
+    if as_json:
+        print_json(response)
+    status = decode_response(responses.ClusterStatus, response)
+    if check and status.actions is None:
+        raise RequestFailed(
+            "the response has no list of actions; check that the node runs the same version"
+        )
+    if check and not as_json:
+        for line in list_actions(status) or [describe_passed_check(status)]:
+            print_line(line)
+    elif not as_json:
+        print_status(status, make_plain_console())
+    raise typer.Exit(0 if status.write_ready and not (check and status.actions) else 1)
