@@ -15,6 +15,7 @@ from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
+from node.api.admin.routes.access_keys import add_key_routes
 from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
 from node.api.admin.routes.clock import add_clock_routes
@@ -62,6 +63,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     _add_node_routes(router, services, access)
     _add_upgrade_routes(router, services, access)
     add_identity_routes(router, services, access)
+    add_key_routes(router, services, access)
     add_group_routes(router, access)
     add_role_routes(router, access)
     add_policy_editor_routes(router, services, access)
