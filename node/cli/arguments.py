@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -21,7 +22,9 @@ def parse_duration(text: str, *, plain_unit: str = "") -> int:
 
     A number without a unit is accepted only with `plain_unit`, for options that were released with one.
     """
-    seconds = _match_duration(text + plain_unit if text.isdecimal() else text)
+    if plain_unit and re.fullmatch(r"[0-9]{1,12}(\.[0-9]*)?", text):
+        return math.ceil(float(text) * _UNIT_SECONDS[plain_unit])
+    seconds = _match_duration(text)
     if seconds is None:
         raise ConfigError(f"{text!r} is not a duration. Write it like {_DURATIONS}.")
     return seconds
@@ -64,6 +67,14 @@ def parse_object_path(text: str) -> tuple[str, str]:
     if prefix.encode(errors="replace").decode() != prefix:
         raise ConfigError(f"{text!r} is not valid UTF-8. Check the encoding of your terminal.")
     return bucket, prefix
+
+
+def split_object_path(text: str, prefix_option: str) -> tuple[str, str]:
+    """Like `parse_object_path`, for a command that also takes the prefix as --prefix."""
+    bucket, prefix = parse_object_path(text)
+    if prefix and prefix_option:
+        raise ConfigError(f"{text!r} already has a prefix. Omit --prefix.")
+    return parse_object_path(f"{bucket}/{prefix or prefix_option}")
 
 
 def parse_bucket(text: str) -> str:

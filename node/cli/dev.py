@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import IO, Annotated
 
 import typer
-from rich.table import Table
 
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
 from node.base.config.drive_reserve import DriveReserve
@@ -31,7 +30,7 @@ from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES, MIB
 from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
-from node.cli.terminal_output import make_plain_console, print_document, print_line
+from node.cli.terminal_output import make_plain_console, make_table, print_document, print_line
 from node.cluster.drives.format_file import FormatError, decode_format
 from node.runtime.system.system_resources import SystemClock
 
@@ -92,23 +91,30 @@ def run_dev_cluster(
     drives: Annotated[
         int, typer.Option(min=1, max=MAX_NODE_DRIVES, help="Number of drives per node.")
     ] = 4,
-    sites: Annotated[int, typer.Option(min=1, help="Number of simulated sites.")] = 1,
+    sites: Annotated[
+        int, typer.Option(min=1, help="Number of simulated sites (data centres or rooms).")
+    ] = 1,
     directory: Annotated[
-        Path, typer.Option("--dir", help="Directory for drives, logs and credentials.")
+        Path,
+        typer.Option("--dir", metavar="FOLDER", help="Folder for drives, logs and credentials."),
     ] = Path("var/cluster"),
     base_port: Annotated[
         int,
         typer.Option(
+            metavar="PORT",
             min=1024,
             max=65000,
             help="S3 port of the first node. The console uses +1, peers +2 and the next node +10.",
         ),
     ] = 9000,
-    parity: Annotated[int | None, typer.Option(help="Parity shards per stripe.")] = None,
+    parity: Annotated[
+        int | None, typer.Option(help="Parity shards of each object: how many drives may fail.")
+    ] = None,
     durability: Annotated[
         str | None,
         typer.Option(
-            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks."
+            metavar="MODE",
+            help="strict (default) syncs each write to disk. relaxed does not, and is only for benchmarks.",
         ),
     ] = None,
     allow_chaos: Annotated[
@@ -119,7 +125,10 @@ def run_dev_cluster(
         ),
     ] = False,
 ) -> None:
-    """Start a local cluster, print how to use it, and run it until Ctrl-C."""
+    """Start a cluster on this machine, to try Holdfast.
+
+    It prints its addresses and root credentials, and runs until you press Ctrl-C. Its data stays for the next start.
+    """
     directory = directory.absolute()
     _create_cluster_directory(directory)
     lock = lock_directory(directory)
@@ -376,7 +385,6 @@ class LocalCluster:
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._stop = asyncio.Event()
         self._clock = SystemClock()
-        self._console = make_plain_console()
 
     @property
     def processes(self) -> tuple[asyncio.subprocess.Process, ...]:
@@ -485,8 +493,7 @@ class LocalCluster:
 
     # ---- output ----
     def _print(self, text: str) -> None:
-        self._console.print(f"holdfast dev: {text}")
-        self._console.file.flush()
+        print_line(f"holdfast dev: {text}")
 
     def _report_exit(self, member: LocalNode) -> None:
         code = self._processes[member.name].returncode
@@ -497,13 +504,13 @@ class LocalCluster:
         lines = member.log_path.read_text(errors="replace").splitlines()[-_LOG_LINES:]
         self._print(f"last lines of {member.log_path}:")
         for line in lines:
-            self._console.print(f"  {line}")
+            print_line(f"  {line}")
 
     def _print_ready(self) -> None:
-        table = Table("node", "S3", "console")
+        table = make_table("node", "S3 endpoint", "console")
         for member in self._members:
             table.add_row(member.name, member.s3, member.console)
-        self._console.print(table)
+        make_plain_console().print(table)
         self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
         print_document(
             format_ready_message(self._members[0].s3, self._credentials, self._members) + "\n"

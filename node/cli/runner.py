@@ -9,7 +9,7 @@ from node.base.errors import ConfigError
 from node.cli.catalog import ENTRIES
 from node.cli.client import RequestFailed
 from node.cli.loader import build_app
-from node.cli.serve import normalize_minio_command_line
+from node.cli.minio_command_line import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping, print_line
 
 EXIT_FAILED = 1

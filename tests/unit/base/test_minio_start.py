@@ -10,7 +10,7 @@ from node.base.config.minio_arguments import MinioArguments
 from node.base.config.settings import InvalidConfig, build_settings, load_settings
 from node.base.config.sources import resolve_settings
 from node.cli.client import load_client_config
-from node.cli.serve import normalize_minio_command_line
+from node.cli.minio_command_line import normalize_minio_command_line
 from tests.servers.minio import IMAGE_VARIABLES
 
 ROOT = {"MINIO_ROOT_USER": "shop-admin", "MINIO_ROOT_PASSWORD": "shop-password"}

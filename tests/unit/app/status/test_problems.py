@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import random
 from typing import Any
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from rich.console import Console
 
 from node.api.admin import models
 from node.api.admin.runbooks import find_runbook
@@ -15,6 +16,7 @@ from node.api.console.health_summary import Severity, summarize_health
 from node.app.status.problems.merge import list_problems
 from node.app.status.reports import DriveReport, NodeReport
 from node.cli.status_output import print_status
+from node.cli.terminal_output import Console
 from node.runtime.observe.alert_monitor import AlertMonitor
 from node.runtime.observe.alerts import Alert, load_alert_rules
 from node.runtime.observe.metrics import Metrics
@@ -212,11 +214,10 @@ def test_status_warns_once_about_an_unmounted_disk() -> None:
     status = with_problems(
         status, [make_problem("DriveNotInUse", "", "node1:9002/data/disk1: empty")]
     )
-    console = Console(width=400)
-    with console.capture() as shown:
-        print_status(status, console)
-    assert shown.get().count("  ! ") == 1
-    assert "holdfast drive accept node1:9002/data/disk1" in shown.get()
+    with contextlib.redirect_stdout(io.StringIO()) as shown:
+        print_status(status, Console())
+    assert shown.getvalue().count("  ! ") == 1
+    assert "holdfast drive accept node1:9002/data/disk1" in shown.getvalue()
 
 
 @pytest.mark.parametrize(("state", "is_swapped"), [("wrong", True), ("condemned", False)])
@@ -236,5 +237,5 @@ def test_waiting_is_the_remedy_while_a_change_frees_space(change: str, freed: in
 
 def test_status_names_the_fully_protected_space_first(capsys: pytest.CaptureFixture[str]) -> None:
     capacity = models.Capacity(free_bytes=500, protected_free_bytes=200)
-    print_status(healthy_status().model_copy(update={"capacity": capacity}), Console(width=400))
+    print_status(healthy_status().model_copy(update={"capacity": capacity}), Console())
     assert "store 200 B, and 300 B more" in capsys.readouterr().out
