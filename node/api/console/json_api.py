@@ -10,6 +10,7 @@ from node.api.admin.access_control import AccessControl
 from node.api.admin.routes.router import ERROR_RESPONSES, get_cluster_status
 from node.api.admin.services import RouteServices
 from node.api.console.object_routes import add_bucket_routes, add_object_routes
+from node.api.console.offered_actions import add_permissions_route
 from node.api.console.presigned_urls import add_presign_route
 from node.api.console.s3_operations import add_s3_operation_route
 
@@ -21,6 +22,7 @@ def build_json_router(services: RouteServices, access: AccessControl) -> APIRout
     add_object_routes(router, services, access)
     add_s3_operation_route(router, services, access)
     add_presign_route(router, services, access)
+    add_permissions_route(router, services, access)
 
     @router.get("/cluster", dependencies=access.require_action("GetCluster"))
     async def get_cluster() -> models.ClusterStatus:

@@ -71,7 +71,7 @@ def select_request_limits_policy(method: str, path: str) -> str:
     if path.startswith("/api/buckets/"):
         if path.endswith("/object") and method != "DELETE":
             return "transfer"
-        if path.endswith(("/zip", "/rewrite", *_LONG)):
+        if path.endswith(("/zip", "/rewrite", "/copy", *_LONG)):
             return "transfer"
     if path in _ARCHIVES or path == "/admin/v1/identities/apply":
         return "archive"

@@ -10,7 +10,7 @@ from typing import Annotated
 
 from fastapi import APIRouter, Form, Query, Request
 from fastapi.responses import Response
-from pydantic import BaseModel, Json
+from pydantic import BaseModel, ConfigDict, Field, Json
 
 from iam.errors import AuthError
 from iam.model import owner_display_name
@@ -28,6 +28,7 @@ from node.api.console.object_transfer import (
     require_content_length,
 )
 from node.api.console.zip_download import ZipDownload, assign_archive_paths, check_objects_readable
+from node.api.s3.handlers.moving import CopyOrder
 from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import CodedError
@@ -44,6 +45,18 @@ class ZipSelection(BaseModel):
     prefix: str = ""
     keys: list[str] = []
     folders: list[str] = []
+
+
+class CopyRequest(BaseModel):
+    """The new name of an object. `overwrite` answers the error ObjectExists, and `accept_public` WouldBePublic."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    bucket: str
+    key: str = Field(min_length=1)
+    move: bool = False
+    overwrite: bool = False
+    accept_public: bool = False
 
 
 def add_bucket_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
@@ -202,6 +215,13 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             accept_standard_class=wanted.accept_standard_class,
             deadline=clock.monotonic() + limits.OPEN_TIMEOUT_S,
         )
+
+    @router.post("/buckets/{bucket}/copy", status_code=204)
+    async def copy_or_move(request: Request, bucket: str, key: Key, wanted: CopyRequest) -> None:
+        """Copies or moves an object with its headers, metadata, tags and encryption. Repeating it is safe."""
+        requester = await access.authenticate(request)
+        order = CopyOrder(**wanted.model_dump())
+        await data.copy_or_move(request.scope, requester.caller, bucket, key, order)
 
     @router.post("/buckets/{bucket}/zip", response_class=Response)
     async def download_zip(

@@ -1,6 +1,6 @@
-"""Creates presigned S3 URLs for direct browser uploads and for sharing objects.
+"""Creates presigned S3 URLs for direct browser uploads and for sharing objects, and the URLs of public objects.
 
-A URL is signed with the session's credentials. It has their permissions and stops working when they do.
+A presigned URL is signed with the session's credentials. It has their permissions and stops working when they do.
 Root's download URLs use a temporary key instead, because a signature lets its holder test guesses of the secret.
 """
 
@@ -15,6 +15,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from iam.sigv4 import presign
 from node.api.admin.access_control import AccessControl
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.console.object_routes import Key
 from node.api.console.object_transfer import format_content_disposition
 from node.base.errors import CodedError
 
@@ -49,7 +50,29 @@ class PresignedUrl(BaseModel):
     expires_s: float  # Unix time
 
 
+class PublicUrl(BaseModel):
+    url: str | None  # None unless the object is public
+
+
 def add_presign_route(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    @router.get("/buckets/{bucket}/public-url")
+    async def get_public_url(request: Request, bucket: str, key: Key) -> PublicUrl:
+        """Returns the plain URL of an object, if a request without credentials may read it."""
+        requester, deadline = await access.authenticate(request), get_request_deadline(request)
+        await services.data.run_operation(
+            request.scope, requester.caller, "HeadObject", bucket, key, deadline=deadline
+        )
+        s3 = urlsplit(access.get_browser_s3_url(request))
+        is_public = await services.data.is_object_public(
+            request.scope, s3.scheme, bucket, key, deadline=deadline
+        )
+        if not is_public or not s3.netloc or key in (".", ".."):
+            return PublicUrl(url=None)
+        # Browsers and proxies resolve dot segments and merge slashes, unless the slashes are encoded.
+        is_plain = {"", ".", ".."}.isdisjoint(key.removesuffix("/").split("/"))
+        path = quote(key, safe="/" if is_plain else "")
+        return PublicUrl(url=f"{s3.scheme}://{s3.netloc}/{bucket}/{path}")
+
     @router.post("/buckets/{bucket}/links")
     async def create_presigned_url(
         request: Request, bucket: str, wanted: PresignRequest

@@ -9,18 +9,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
+from iam.patterns import UNREAD, KeyNotRead
 from node.api.http.asgi import Message, Receive, Scope, with_receive_timeout
 from node.api.http.proxies import resolve_client_origin, resolve_tls_version
 from node.api.s3 import errors
 from node.api.s3.access_log import format_log_line
-from node.api.s3.authorization import acl
+from node.api.s3.authorization import acl, effect_keys
+from node.api.s3.authorization.condition_keys import set_condition_keys
+from node.api.s3.authorization.principal_ids import POLICY
 from node.api.s3.authorization.reauthorization import check_download, check_upload
-from node.api.s3.handlers import bucket_listing, buckets, objects, self_copy
+from node.api.s3.handlers import bucket_listing, buckets, moving, objects, self_copy
 from node.api.s3.handlers.steps.events import publishing_bucket_event
 from node.api.s3.handlers.steps.object_records import read_object_record
 from node.api.s3.handlers.steps.run_handler import authorize_operation, run_handler
@@ -30,16 +34,18 @@ from node.api.s3.operations.table import OPERATIONS
 from node.api.s3.routing import headers_to_dict
 from node.api.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, S3Services
 from node.base.errors import CodedError, HoldfastError, NoSuchBucket
-from node.base.limits import CONSOLE_PAGE
+from node.base.limits import CONSOLE_PAGE, OPEN_TIMEOUT_S
 from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.encryption import master_key_name
 from node.base.model.listings import ListRequest, ObjectListing
 from node.base.model.names import check_bucket_name, check_object_key
 from node.base.model.objects import MetadataEdit, ObjectReader
+from node.base.protocol import record as records
+from node.base.protocol.record import Record
 from node.runtime.guard.shares import Share
 from node.runtime.observe.log import request_id as request_ids
 from node.services.identity.account_shares import get_caller_share
-from node.services.identity.callers import AuthenticatedRequest, Caller
+from node.services.identity.callers import ANONYMOUS_CALLER, AuthenticatedRequest, Caller
 from node.services.identity.revocation import Check, refresh_caller, while_authorized
 
 _OPERATIONS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
@@ -51,6 +57,15 @@ _SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-typ
 _OF_BUCKETS = (ResourceLevel.BUCKET, ResourceLevel.OBJECT)
 _SMALL = (BodyKind.NONE, BodyKind.XML)
 _NOTHING: Mapping[str, str] = {}
+# The condition keys that are not known before the user acts. The browser sends uploads to presigned URLs.
+_NOT_KNOWN_YET = (
+    *effect_keys.OBJECT_KEYS,
+    effect_keys.TAG_NAMES,
+    effect_keys.TAG_PREFIX,
+    *(f"s3:{name}" for name in ("if-match", "if-none-match", effect_keys.COPY_SOURCE)),
+    *(f"s3:{name}" for name in ("prefix", "delimiter", "max-keys", "LocationConstraint")),
+    *(f"s3:{name}" for name in ("authType", "signatureversion", "signatureAge")),
+)
 
 T = TypeVar("T")
 RequestHandler = Callable[[Request], Awaitable[T]]
@@ -173,6 +188,73 @@ class LocalS3Client:
         request = self._build_request(operation, scope, caller, bucket, deadline=deadline)
         await authorize_operation(request, _OPERATIONS[operation])
         return request
+
+    async def might_allow(
+        self,
+        scope: Scope,
+        caller: Caller,
+        operation: str,
+        bucket: str,
+        key: str,
+        *,
+        deadline: float,
+    ) -> bool:
+        """Returns False if the operation would be denied, whatever its headers, its body and the object's tags."""
+        try:
+            request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
+        except CodedError:  # no such name can exist
+            return False
+        row = _OPERATIONS[operation]
+        request.is_forecast = True
+        request.operation = replace(row, conditions=None)  # they are read from the body
+        set_condition_keys(request)
+        request.effect_keys = dict.fromkeys(_NOT_KNOWN_YET, UNREAD)
+        authorizer = self.services.authorizer
+        try:
+            if not key:
+                await request.authorize(row.action, bucket)
+            elif not await authorizer.may_read_object(request, row.action, bucket, key, "", None):
+                rules = await authorizer.load_access_rules(request)
+                return rules.acls_enabled and row.action == "s3:GetObject"  # by an object's ACL
+        except KeyNotRead:
+            return True
+        except (AuthError, CodedError):
+            return False
+        return True
+
+    async def list_policy_documents(
+        self, caller: Caller, bucket: str, *, deadline: float
+    ) -> list[str]:
+        """Returns the policies that name what the caller may use in the bucket ("": none). Never show them."""
+        principal = caller.principal
+        texts = [*self.services.identity.list_own_policies(caller), principal.key_policy]
+        if principal.session is not None:
+            texts.append(principal.session.policy)
+        if bucket:
+            info = await self.services.store.get_cached_bucket(bucket, deadline=deadline)
+            texts.append(info.settings.get(POLICY, ""))
+        return [text for text in texts if text]
+
+    async def is_object_public(
+        self,
+        scope: Scope,
+        scheme: str,
+        bucket: str,
+        key: str,
+        record: Record | None = None,
+        *,
+        deadline: float,
+    ) -> bool:
+        """Returns whether a GET without credentials would be allowed. `record` stands in for the stored object."""
+        request = self._build_request(
+            "GetObject", scope, ANONYMOUS_CALLER, bucket, key, deadline=deadline
+        )
+        request.scheme, request.headers = scheme, {}
+        set_condition_keys(request)
+        authorizer = self.services.authorizer
+        if (await authorizer.load_access_rules(request)).requester_pays:
+            return False
+        return await authorizer.may_read_object(request, "s3:GetObject", bucket, key, "", record)
 
     async def run_operation(
         self,
@@ -303,6 +385,56 @@ class LocalS3Client:
             await self_copy.copy_onto_itself(request, source, version)
 
         await self._authorize_and_run(request, copy)
+
+    async def copy_or_move(
+        self, scope: Scope, caller: Caller, bucket: str, key: str, order: moving.CopyOrder
+    ) -> None:
+        """Copies the current version, and for a move then deletes it; see node.api.s3.handlers.moving."""
+        if (bucket, key) == (order.bucket, order.key):
+            raise CodedError("InvalidRequest", "The new name is the same as the old one.")
+
+        def build(operation: str, bucket: str, key: str) -> Request:
+            # Each step has its own time limit, and the caller's current permissions: a copy may take hours.
+            clock = self.services.clock
+            current = refresh_caller(self.services.identity, caller, clock.now(), is_transfer=True)
+            deadline = clock.monotonic() + OPEN_TIMEOUT_S
+            request = self._build_request(operation, scope, current, bucket, key, deadline=deadline)
+            request.headers.pop("content-type", None)  # the type of the console's own request
+            return request
+
+        source = await self._authorize_and_run(build("HeadObject", bucket, key), read_object_record)
+        moving.reject_uncopyable(source)
+
+        def build_deletion() -> Request:
+            request = build("DeleteObject", bucket, key)
+            request.headers["if-match"] = f'"{source.etag}"'
+            return request
+
+        if order.move:
+            deleting = build_deletion()
+            await authorize_operation(deleting, _OPERATIONS["DeleteObject"])
+            await moving.reject_unmovable(deleting, source)
+        keeps_acl = order.move and bucket == order.bucket
+        copying = build("CopyObject", order.bucket, order.key)
+        copying.headers |= await moving.build_copy_headers(
+            copying, bucket, key, source, keeps_acl=keeps_acl, overwrite=order.overwrite
+        )
+
+        async def copy(request: Request) -> None:
+            if not order.accept_public:
+                is_public = partial(self.is_object_public, scope, deadline=request.deadline)
+                new = source if keeps_acl else records.replace(source, owner="", system={})
+                for scheme in ("https", "http"):
+                    if await is_public(
+                        scheme, order.bucket, order.key, new
+                    ) and not await is_public(scheme, bucket, key, source):
+                        raise CodedError("WouldBePublic", "The destination would make it public.")
+            await moving.copy_once(request, source, keeps_acl=keeps_acl)
+
+        await self._authorize_and_run(copying, copy)
+        if order.move:
+            delete = partial(moving.delete_if_unchanged, source=source)
+            await self._authorize_and_run(build_deletion(), delete)
 
     async def delete_object(
         self,

@@ -149,6 +149,7 @@ class Request:
     decided_by_record: tuple[tuple[str, str, str, str], ...] = ()
     common_headers: Headers = field(default_factory=list)  # for any response, including errors
     is_recheck: bool = False  # of an open request; a delay would postpone its revocation
+    is_forecast: bool = False  # never runs; a condition on an UNREAD key raises KeyNotRead
 
     @property
     def owner(self) -> str:

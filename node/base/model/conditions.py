@@ -65,6 +65,14 @@ def check_write_preconditions(record: Record | None, conditions: Conditions) -> 
             raise NoSuchKey()
         if not _matches_etag(record, conditions.if_match):
             raise PreconditionFailed()
+        same = conditions.if_same_version_as
+        if same is not None and identify_version(record) != identify_version(same):
+            raise PreconditionFailed()
+
+
+def identify_version(record: Record) -> tuple[object, ...]:
+    """Returns a value that changes when a client writes the object or its tags, but not when it is repaired."""
+    return record.version_id, record.mtime_ns, record.etag, sorted(record.tags.items())
 
 
 def check_copy_preconditions(record: Record, conditions: Conditions) -> None:

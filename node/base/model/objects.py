@@ -54,6 +54,7 @@ class Conditions:
     if_none_match: tuple[str, ...] = ()
     if_modified_since_s: float | None = None
     if_unmodified_since_s: float | None = None
+    if_same_version_as: Record | None = None  # narrows `if_match` of a write; no header sets it
 
     def __bool__(self) -> bool:
         return bool(

@@ -12,6 +12,7 @@ from node.api.admin import models
 from node.api.admin.routes.buckets import list_visible_buckets
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console.object_routes import list_objects_page
+from node.api.console.offered_actions import find_offered
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 from node.base.errors import HoldfastError
 from node.base.model.copy_coverage import find_copy_gap
@@ -49,6 +50,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             buckets=found.buckets,
             next_after=found.next_after,
             may_limit=may_limit,
+            may_create=bool(await find_offered(request, services, requester, ["CreateBucket"], "")),
         )
 
     @router.page_route("/buckets/{bucket}")

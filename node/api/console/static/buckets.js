@@ -9,7 +9,7 @@ import { ENABLE_OBJECT_LOCK } from "./settings_forms.js";
 
 const create = document.getElementById("create");
 
-create.addEventListener("click", () => {
+create?.addEventListener("click", () => {
   const limits = create.dataset.limits !== undefined;
   const name = h("input", { name: "name", required: true, minlength: 3, maxlength: 63, pattern: "[a-z0-9][a-z0-9.\\-]+[a-z0-9]", autocomplete: "off", spellcheck: "false", title: "Lowercase letters, digits, hyphens and periods" });
   const versioning = h("input", { type: "checkbox" });

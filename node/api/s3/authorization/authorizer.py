@@ -374,6 +374,8 @@ class S3Authorizer:
             try:
                 return evaluate()
             except KeyNotRead as needed:
+                if request.is_forecast:
+                    raise
                 if needed.key.startswith(OBJECT_TAGS):
                     del context[OBJECT_TAGS]
                     context |= existing_tag_keys(

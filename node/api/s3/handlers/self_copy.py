@@ -42,9 +42,9 @@ async def build_copy_headers(
     headers = {
         **cold_storage.headers_without_class_and_restore(source),
         **{f"x-amz-meta-{name}": value for name, value in metadata.items()},
-        **_encryption_headers(source),
+        **build_encryption_headers(source),
         **await _object_lock_headers(request, source),
-        **await _build_acl_grant_headers(request, source),
+        **await build_acl_grant_headers(request, source),
         "x-amz-copy-source": f"{path}?versionId={version}" if version else path,
         "x-amz-metadata-directive": "REPLACE",
     }
@@ -63,17 +63,12 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
     headers = given.headers
     if CLASS_HEADER in source.headers and cold_storage.cold_location_of(source) is None:
         headers = {**headers, CLASS_HEADER: source.headers[CLASS_HEADER]}
-    # The stored ACL is kept even while ACLs are disabled, because enabling them brings it back into force.
-    system = {name: value for name, value in given.system.items() if name != ACL}
-    system |= {ACL: source.system[ACL]} if ACL in source.system else {}
 
     async def describe(found: Record) -> NewObjectMetadata:
         if (found.mtime_ns, found.etag) != (source.mtime_ns, source.etag):
             raise PreconditionFailed()
         await CopySource(request).authorize_copied_tags(found)
-        return replace(
-            given, headers=headers, tags=dict(found.tags), owner=source.owner, system=system
-        )
+        return replace(with_owner_and_acl(given, source), headers=headers, tags=dict(found.tags))
 
     record = await request.store.copy(
         bucket,
@@ -88,6 +83,13 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
     )
     await queue_event_notification(request, "ObjectCreated:Copy", record)
     return record
+
+
+def with_owner_and_acl(new: NewObjectMetadata, source: Record) -> NewObjectMetadata:
+    """The stored ACL is kept even while ACLs are disabled, because enabling them brings it back into force."""
+    system = {name: value for name, value in new.system.items() if name != ACL}
+    system |= {ACL: source.system[ACL]} if ACL in source.system else {}
+    return replace(new, owner=source.owner, system=system)
 
 
 def reject_transitioned_object(source: Record) -> None:
@@ -118,7 +120,7 @@ def _encode_header_value(name: str, text: str) -> str:
     return text.encode().decode("latin-1")
 
 
-def _encryption_headers(source: Record) -> dict[str, str]:
+def build_encryption_headers(source: Record) -> dict[str, str]:
     system = source.system
     headers = {_SSE: system[METHOD]} if METHOD in system else {}
     if system.get(METHOD) == SseMethod.KMS:
@@ -142,7 +144,7 @@ async def _object_lock_headers(request: Request, source: Record) -> dict[str, st
     return {name.decode(): value.decode() for group in groups for name, value in group}
 
 
-async def _build_acl_grant_headers(request: Request, source: Record) -> dict[str, str]:
+async def build_acl_grant_headers(request: Request, source: Record) -> dict[str, str]:
     rules = await request.services.authorizer.load_access_rules(request)
     if not rules.acls_enabled or ACL not in source.system:
         return {}

@@ -21,6 +21,7 @@ ALL = "arn:aws:s3:::"
 
 # Routes for every logged-in user, which reveal only that user's own resources.
 FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", "/api/logout")}
+FOR_ALL.add(("GET", "/api/permissions"))
 # Routes that no policy can grant. tests/unit/api/admin/test_directory_copy.py and test_backup.py cover them.
 FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
 FOR_ROOT |= {f"POST /admin/v1/backup/{each}" for each in ("identities", "buckets", "restore")}
@@ -69,6 +70,7 @@ BODIES: dict[str, Any] = {
     "/buckets/{bucket}/quota": {"size_bytes": 1, "objects": 1},
     "/api/buckets": {"name": "photos-2"},
     "/api/buckets/{bucket}/links": {"key": "a"},
+    "/api/buckets/{bucket}/copy": {"bucket": "photos", "key": "b", "move": True},
 }
 QUERY = {"key": "a", "resource": "photos/a", "node": "node2:9002"}
 
@@ -92,6 +94,8 @@ def request_for(method: str, path: str) -> dict[str, Any]:
     }
     if path.endswith("{operation}"):
         arguments["params"] = {"key": "a"}
+    elif path == "/api/permissions":
+        arguments["params"] = {"bucket": "photos", "operation": "PutObject"}
     elif path.endswith("/zip"):
         arguments["data"] = {"chosen": json.dumps({"keys": ["a"]})}
     elif method in ("POST", "PUT", "PATCH"):
