@@ -53,6 +53,17 @@ _PAGES = {
     str(path.relative_to(_DOCS).with_suffix("")): path.read_text("utf-8")
     for path in _DOCS.rglob("*.md")
 }
+_IMAGE_TYPES = {".svg": "image/svg+xml", ".png": "image/png"}
+_IMAGES = {
+    str(path.relative_to(_DOCS)): (path.read_bytes(), _IMAGE_TYPES[path.suffix])
+    for path in _DOCS.glob("images/*")
+    if path.suffix in _IMAGE_TYPES
+}
+
+
+def find_image(name: str) -> tuple[bytes, str] | None:
+    """Returns the content and media type of a picture such as "images/architecture.svg"."""
+    return _IMAGES.get(name)
 
 
 def find_runbook(alert: str) -> str:
@@ -81,7 +92,9 @@ def render_markdown(text: str, name: str = _ALERTS, base: str = "") -> str:
             token.attrSet("id", _heading_anchor(tokens[at + 1].content))
         for inner in token.children or ():
             _rewrite_link(inner, name, base)
-        token.children = [each for each in token.children or () if each.type != "image"]
+        token.children = [
+            each for each in token.children or () if each.type != "image" or each.attrGet("src")
+        ]
     html = str(reader.renderer.render(tokens, reader.options, {}))
     return html.replace("<pre>", '<pre tabindex="0">')  # allows keyboard scrolling
 
@@ -92,14 +105,15 @@ def _heading_anchor(heading: str) -> str:
 
 
 def _rewrite_link(token: Token, name: str, base: str) -> None:
-    """Rewrites links between pages to their console URLs, and disables links to other files."""
-    if token.type != "link_open":
+    """Rewrites links to pages and pictures to their console URLs, and disables links to other files."""
+    attribute = {"link_open": "href", "image": "src"}.get(token.type)
+    if attribute is None:
         return
-    target = str(token.attrGet("href"))
+    target = str(token.attrGet(attribute))
     file, mark, anchor = target.partition("#")
     if file:
         name = posixpath.normpath(posixpath.join(posixpath.dirname(name), file)).removesuffix(".md")
-    if name in _PAGES:
-        token.attrSet("href", f"{base}/manual/{name}{mark}{anchor}")
-    elif not target.startswith("https://"):
-        token.attrs.pop("href")
+    if name in _IMAGES or (name in _PAGES and attribute == "href"):
+        token.attrSet(attribute, f"{base}/manual/{name}{mark}{anchor}")
+    elif attribute == "src" or not target.startswith("https://"):
+        token.attrs.pop(attribute)

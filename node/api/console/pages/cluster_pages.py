@@ -30,6 +30,9 @@ NAVIGATION = (
 )  # fmt: skip
 _REPLICATED = 20  # buckets shown; each needs its own status query
 _UNSENT = 100  # writes shown
+_IMAGE_POLICY = (
+    "default-src 'none'; style-src 'unsafe-inline'; sandbox"  # an SVG has its own styles
+)
 
 May = Callable[[str], bool]  # whether the user is allowed an admin action
 Values = dict[str, object]  # template variables
@@ -52,8 +55,11 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
     @router.page_route("/manual/{page:path}")
     async def manual(request: Request, page: str) -> Response:
-        """Renders a page of the bundled manual."""
-        requester = await access.make_permission_dependency("GetCluster")(request)
+        """Renders a page or sends a picture of the bundled manual, which every user may read."""
+        requester = await access.authenticate(request)
+        if image := runbooks.find_image(page):
+            headers = {"content-security-policy": _IMAGE_POLICY}
+            return Response(image[0], media_type=image[1], headers=headers)
         # A long reference page would stall the event loop.
         base = services.settings.console_base_path
         found = await run_in_threadpool(runbooks.render_manual_page, page, base)

@@ -144,6 +144,7 @@ class PageRenderer:
         self, request: Request, name: str, requester: Requester | None, **values: Any
     ) -> HTMLResponse:
         s3_url = self.access.get_browser_s3_url(request)
+        standby = self.services.view.standby_status() if requester else None
         shown = {
             "now_s": self.services.clock.now(),
             "s3_url": s3_url if requester else "",
@@ -151,7 +152,8 @@ class PageRenderer:
             "requester": requester,
             "csrf": requester.csrf if requester else "",
             "menu": self._build_menu(request, requester) if requester else (),
-            "standby": self.services.view.standby_status() if requester else None,
+            "standby": standby,
+            "read_only": standby is not None and standby.role in ("standby", "paused"),
         }
         html = self._templates.get_template(name).render(shown | values)
         policy = build_csp_header(s3_url)

@@ -13,15 +13,18 @@ HOW TO ADD A PAGE
      <form data-api="POST /admin/v1/users">                   sends its fields as JSON; {name} in the path is a field
      <button data-api="DELETE /admin/v1/…" data-confirm="…">  confirms first; data-typed="NAME" requires typing NAME
      data-body='{"json": 1}'   data-then="/next/page"   data-done="Toast text"   data-key="Title above a new account's key"
+     <button data-dialog="ID">                                opens the form in <template id="ID">; see groups.html
      <form data-edits>                                        is not submitted unless it was changed
      <div data-refresh="/cluster/part">                       reloads every two seconds, and shows its age if that fails
      <time datetime="2026-12-22T18:00:00Z">                   is shown in the user's time zone
+   To create something, a page has one button at the top right that opens a dialog. Show a control only if the server
+   would allow its request: templates test that with `may`, and with `read_only` for a standby.
 4. Page scripts use these helpers, which treat strings as text and never as HTML:
      dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
      escaping.js  visible(text) escapes control characters; h() does it itself, and so do templates, except with `| exact`
      http.js      call("GET", "/api/…") returns JSON or throws an ApiError; it adds the CSRF token and a timeout
      base.js      consoleUrl("/buckets") for links and navigation, as `base` in templates
-     messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content)
+     messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content), formDialog(...)
      format.js    bytes, count, plural, when, duration
      live.js      autoRefresh(element, read)
    console.css has the components: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
@@ -33,7 +36,7 @@ import { replaceFragment } from "./fragments.js";
 import { localise } from "./format.js";
 import { showKey } from "./keys.js";
 import { autoRefresh } from "./live.js";
-import { showError, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
+import { showError, clearErrors, confirmAction, dialog, formButtons, toast, unchanged } from "./messages.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
 async function send(element, fields) {
@@ -49,6 +52,7 @@ async function send(element, fields) {
   clearErrors();
   const response = await call(method, path, sent);
   if (key) {
+    element.closest("dialog")?.close();
     await showKey(key, response.display_name, response);
     location.reload();
   } else if (then) {
@@ -86,7 +90,18 @@ document.addEventListener("click", (event) => {
   if (button) sendOnce(button, {}, button);
 });
 
-// ---- auto-refreshing fragments --------- --------------------------------------------------------------
+// ---- dialogs that create something: data-dialog="ID of a template" -----------------------------------
+for (const opener of document.querySelectorAll("button[data-dialog]")) {
+  opener.addEventListener("click", () => {
+    const template = document.getElementById(opener.dataset.dialog);
+    const shown = dialog(opener.textContent.trim(), document.importNode(template.content, true), { kind: template.className });
+    shown.querySelector("form[data-api]").append(formButtons("Create"));
+    shown.querySelector("input").focus();
+    shown.dispatchEvent(new Event("dialog-opened", { bubbles: true }));
+  });
+}
+
+// ---- auto-refreshing fragments -----------------------------------------------------------------------
 for (const part of document.querySelectorAll("[data-refresh]")) {
   autoRefresh(part, async () => {
     const html = await call("GET", part.dataset.refresh, undefined, { timeout: 5000 });

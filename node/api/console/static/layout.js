@@ -1,9 +1,9 @@
 // The dialogs of the Layout page. A change is planned first, and only the plan that the user saw is applied.
 import { copyField } from "./clipboard.js";
-import { button, h } from "./dom.js";
+import { h } from "./dom.js";
 import { bytes } from "./format.js";
 import { call } from "./http.js";
-import { clearErrors, dialog, showError, toast } from "./messages.js";
+import { dialog, formDialog, showError, toast } from "./messages.js";
 
 const TIMEOUT_MS = 70_000; // longer than the node's own
 
@@ -13,25 +13,6 @@ const checkbox = (label, attributes) => h("label", { class: "check" }, h("input"
 const textField = (label, hint, attributes) =>
   h("label", {}, label, h("input", { required: true, autocomplete: "off", spellcheck: "false", ...attributes }), h("span", { class: "hint" }, hint));
 const lostField = () => checkbox("It has failed for good: give it up, and rebuild its data elsewhere", { name: "lost" });
-
-/** Opens a dialog that passes its FormData to `submit`, and stays open if that fails. */
-function openForm(title, content, action, submit) {
-  const go = h("button", {}, action);
-  async function onsubmit(event) {
-    event.preventDefault();
-    go.disabled = true;
-    clearErrors();
-    try {
-      await submit(new FormData(event.target));
-      shown.close();
-    } catch (error) {
-      showError(error);
-    }
-    go.disabled = false;
-  }
-  const shown = dialog(title, h("form", { class: "stack", onsubmit }, content, h("div", { class: "choices" }, button("Cancel", () => shown.close()), go)));
-  shown.querySelector("input:not([type=checkbox])")?.focus();
-}
 
 function describePlan({ before, after, bytes_to_move, share_to_move, tolerance_note, warnings, advice }) {
   const row = (name, value, kind) => [h("dt", {}, name), h("dd", { class: kind }, value)];
@@ -56,14 +37,14 @@ async function review(route, body) {
   const plan = await post(route, body);
   if (!plan.steps.length) return toast("There is nothing to change");
   const consent = plan.weaker && checkbox("Accept the lower fault tolerance", { name: "weaker", required: true });
-  openForm("Apply this plan?", [h("ul", { class: "steps" }, plan.steps.map((step) => h("li", {}, sentence(step)))), describePlan(plan), consent], "Apply", async (form) => {
+  formDialog("Apply this plan?", [h("ul", { class: "steps" }, plan.steps.map((step) => h("li", {}, sentence(step)))), describePlan(plan), consent], "Apply", async (form) => {
     await post(route, { ...body, confirm: plan.id, weaker: form.has("weaker") });
     toast("Layout changed");
     document.querySelector("[data-refresh]").dispatchEvent(new Event("refresh"));
   });
 }
 
-const askForChange = (title, fields, route, read) => openForm(title, fields, "Show plan", (form) => review(route, read(form)));
+const askForChange = (title, fields, route, read) => formDialog(title, fields, "Show plan", (form) => review(route, read(form)));
 
 const ACTIONS = {
   addDrive(nodes) {
@@ -87,7 +68,7 @@ const ACTIONS = {
   inviteNode() {
     const hint = "HOST:PORT at which the new node reaches this one. Leave it empty to use this node's own address.";
     const address = textField("Peer address", hint, { name: "address", required: false });
-    openForm("Invite node", address, "Create invitation", async (form) => {
+    formDialog("Invite node", address, "Create invitation", async (form) => {
       const { command, expires_s, required_settings } = await call("POST", "/admin/v1/nodes/invite", { address: form.get("address") });
       dialog("Run this on the new machine", [
         copyField("Command", command),

@@ -20,9 +20,9 @@ export function showError(error) {
   problem.scrollIntoView({ block: "nearest" });
 }
 
-/** Removes all error messages. */
+/** Removes all error messages, but not the notice that a page is out of date. */
 export function clearErrors() {
-  for (const problem of document.querySelectorAll(".problem")) problem.remove();
+  for (const problem of document.querySelectorAll(".problem:not([role=status])")) problem.remove();
 }
 
 // ---- toasts -------- ------------------------------------------------------------------------------------
@@ -63,6 +63,30 @@ export function dialog(title, content, { kind = "" } = {}) {
   shown.addEventListener("close", () => shown.remove());
   shown.addEventListener("click", (event) => event.target === shown && kind === "panel" && close());
   shown.showModal();
+  return shown;
+}
+
+/** Returns the buttons at the end of a dialog's form. */
+export const formButtons = (action) =>
+  h("div", { class: "choices" }, button("Cancel", (event) => event.target.closest("dialog").close()), h("button", {}, action));
+
+/** Opens a form that passes its FormData to `submit`, and then closes. After an error it stays open with its values. */
+export function formDialog(title, fields, action, submit) {
+  const buttons = formButtons(action), go = buttons.lastElementChild;
+  async function onsubmit(event) {
+    event.preventDefault();
+    go.disabled = true;
+    clearErrors();
+    try {
+      await submit(new FormData(event.target), shown);
+      shown.close();
+    } catch (error) {
+      showError(error);
+    }
+    go.disabled = false;
+  }
+  const shown = dialog(title, h("form", { class: "stack", onsubmit }, fields, buttons));
+  shown.querySelector("input:not([type=checkbox])")?.focus();
   return shown;
 }
 
