@@ -36,7 +36,7 @@ SECTIONS: dict[str, tuple[Entry, ...]] = {
     "Drives and nodes": (
         Entry("drive", "drives", "List, add, remove and repair drives."),
         Entry("node", "nodes", "Invite, restart, stop, remove and replace nodes."),
-        Entry("layout", "layout.commands:build_layout_app", "Show or change how objects are spread over the drives."),
+        Entry("layout", "layout.commands", "Show or change how objects are spread over the drives."),
         Entry("pool", "pools", "Add or retire a whole group of nodes (a pool)."),
         Entry("plan", "local_commands:plan_capacity", "Calculate the usable space and redundancy of planned drives."),
         Entry("config", "local_commands:_build_config_app", "Show settings, or apply a file of users and buckets."),
@@ -66,10 +66,11 @@ SECTIONS: dict[str, tuple[Entry, ...]] = {
     ),
     "Testing and tools": (
         Entry("dev", "dev:run_dev_cluster", "Start a cluster on this machine, to try Holdfast."),
-        Entry("chaos", "chaos:app", "Cause failures in a test cluster, and check the data."),
-        Entry("export", "local_commands:print_bundled_file", "Print alert rules, a Grafana dashboard or pip constraints."),
+        Entry("chaos", "chaos", "Cause failures in a test cluster, and check the data."),
+        Entry("export", "local_commands:print_bundled_file", "Print alert rules, a dashboard or pip constraints."),
         Entry("completion", "completion:print_completion_script", "Print a script for Tab completion in your shell."),
         Entry("version", "local_commands:print_version", "Show the version."),
+        Entry("help", "help_command:show_help", "Show the options and examples of a command."),
     ),
 }
 # fmt: on

@@ -22,9 +22,8 @@ from chaos.running_clusters import ComposeCluster, RunningDevCluster
 from chaos.scenario import InvalidScenario, Scenario
 from node.base.config import text_files
 from node.base.errors import ConfigError
+from node.cli.admin_requests import Command
 from node.cli.terminal_output import make_plain_console, print_line
-
-app = typer.Typer(help="Inject faults into a test cluster and check its guarantees.")
 
 
 class ChaosEnvironmentKind(enum.StrEnum):
@@ -40,9 +39,11 @@ _ENVIRONMENTS: dict[ChaosEnvironmentKind, type[ClusterEnvironment]] = {
 }
 
 
-@app.command("list")
 def list_scenarios() -> None:
-    """List the built-in scenarios and fault types, with the environments that support each."""
+    """List the built-in scenarios and types of fault.
+
+    Each line ends with the test clusters that support it: see --against of `holdfast chaos run`.
+    """
     for name in scenarios.builtin_scenario_names():
         parsed = scenarios.read_scenario(name)
         supported = [
@@ -60,7 +61,6 @@ def list_scenarios() -> None:
         print_line(f"{kind:<20} {text} ({', '.join(supported)})")
 
 
-@app.command("validate")
 def validate_scenarios(
     scenario: Annotated[
         list[str], typer.Argument(help="Scenario files, or names from `holdfast chaos list`.")
@@ -71,7 +71,6 @@ def validate_scenarios(
         print_line(f"{name}: valid: {parsed.title}")
 
 
-@app.command("run")
 def run_chaos_tests(
     scenario: Annotated[
         list[str],
@@ -80,18 +79,19 @@ def run_chaos_tests(
     against: Annotated[
         ChaosEnvironmentKind,
         typer.Option(
+            metavar="CLUSTER",
             help="Test cluster to use. dev: a temporary cluster of local processes. lab: a temporary cluster on "
-            "virtual drives and networks, which supports all faults but needs root. compose: the Docker Compose "
-            "cluster that you started with `ALLOW_CHAOS=yes make up`."
+            "virtual drives and networks, which supports all faults but needs sudo. compose: the Docker Compose "
+            "cluster that you started with `ALLOW_CHAOS=yes make up`.",
         ),
     ] = ChaosEnvironmentKind.DEV,
     directory: Annotated[
         Path | None,
         typer.Option(
-            "--dir", help="Use the running `holdfast dev --allow-chaos` cluster in this directory."
+            "--dir", help="Use the running `holdfast dev --allow-chaos` cluster in this folder."
         ),
     ] = None,
-    out: Annotated[Path, typer.Option(help="Directory for the results.")] = Path("var/chaos"),
+    out: Annotated[Path, typer.Option(help="Folder for the results.")] = Path("var/chaos"),
 ) -> None:
     """Run scenarios on a four-node test cluster. Exits with code 1 if a scenario fails."""
     if directory is not None and against is not ChaosEnvironmentKind.DEV:
@@ -150,7 +150,7 @@ def _run_scenarios(
     """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
     results: list[ScenarioResult] = []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
-    print_line(f"four nodes; {environment.description}")
+    print_line(f"Starting a test cluster of four nodes: {environment.description}")
     with tempfile.TemporaryDirectory(prefix="holdfast-chaos-") as folder:
         try:
             environment.set_up()
@@ -180,3 +180,10 @@ def _print_result(result: ScenarioResult) -> None:
         print_line(f"  {problem}")
     outcome, style = ("passed", "green") if result.passed else ("FAILED", "red")
     make_plain_console().print(f"{result.name}: {outcome}", style=style)
+
+
+COMMANDS: dict[str, Command] = {
+    "list": list_scenarios,
+    "run": run_chaos_tests,
+    "validate": validate_scenarios,
+}

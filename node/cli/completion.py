@@ -13,7 +13,9 @@ from string import Template
 from typing import Annotated, Any
 
 import typer
+import typer.main
 
+from node.cli.catalog import ENTRIES
 from node.cli.terminal_output import print_document
 
 
@@ -108,9 +110,11 @@ class _Completions:
 def print_completion_script(
     context: typer.Context, shell: Annotated[Shell, typer.Argument(help="bash, zsh or fish.")]
 ) -> None:
-    """Print a script that completes commands and options. Load it from your shell's start-up file."""
+    """Print a script for Tab completion. Load it from your shell's start-up file."""
+    from node.cli.app import app  # it imports this module
+
     script, separator, case = _FORMATS[shell]
-    found = list(_find_completions(context, "holdfast", context.find_root().command))
+    found = list(_find_completions(context, "holdfast", typer.main.get_command(app)))
     cases = []
     for each in found:
         lists = (each.words, each.options, each.options_with_value)
@@ -123,7 +127,8 @@ def _find_completions(context: typer.Context, name: str, command: Any) -> Iterat
     children = {
         word: child for word, child in getattr(command, "commands", {}).items() if not child.hidden
     }
-    found = _Completions(name, list(children), ["--help"], [])
+    words = ENTRIES if name == "holdfast help" else children
+    found = _Completions(name, list(words), ["--help"], [])
     for parameter in command.params:
         if parameter.param_type_name == "argument":
             choices = parameter.shell_complete(context, "")

@@ -1,11 +1,5 @@
 """Usage examples for each command's --help. A test checks them against the commands."""
 
-from __future__ import annotations
-
-from collections.abc import Sequence
-
-import typer
-
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "server": ("holdfast server /data --console-address :9001",),
     "serve": (
@@ -36,6 +30,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast recover /mnt/a /mnt/b --to /mnt/rescue",
         "holdfast recover /mnt/a /mnt/b --list --bucket photos --prefix 2026/",
     ),
+    "help": ("holdfast help", "holdfast help bucket create"),
     "version": ("holdfast version",),
     "completion": (
         "holdfast completion bash",
@@ -81,7 +76,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast bucket quota photos 0",
     ),
     "bucket rewind": (
-        "holdfast bucket rewind photos --prefix 2025/ --to 2026-03-01T14:30Z --dry-run",
+        "holdfast bucket rewind photos --to 1h --dry-run",
+        "holdfast bucket rewind photos/2025/ --to 2026-03-01T14:30Z",
     ),
     "bucket import": (
         "holdfast bucket import --dry-run cluster-metadata.zip",
@@ -217,8 +213,11 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "upgrade finalize": ("holdfast upgrade finalize", "holdfast upgrade finalize --yes"),
     "drive choose": ("holdfast drive choose /mnt/disk1 --over /mnt/disk2",),
     "drive list": ("holdfast drive list", "holdfast drive list --json"),
-    "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
-    "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),
+    "drive accept": ("holdfast drive accept /mnt/disk2", "holdfast drive accept node2:/data/disk3"),
+    "drive rebuild": (
+        "holdfast drive rebuild /mnt/disk2",
+        "holdfast drive rebuild node2:/data/disk3",
+    ),
     "drive salvage": ("holdfast drive salvage /data",),
     "chaos run": (
         "holdfast chaos run power-off",
@@ -227,34 +226,3 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "chaos list": ("holdfast chaos list",),
     "chaos validate": ("holdfast chaos validate my-scenario.toml",),
 }
-_ACCESS = "Commands that contact a cluster read HOLDFAST_ENDPOINT, HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD."
-
-
-def add_examples(app: typer.Typer) -> None:
-    app.info.epilog = f"Run `holdfast serve /data` to start a node, or `holdfast dev` for a local cluster. {_ACCESS}"
-    _add_group_examples(app, "")
-
-
-def _add_group_examples(app: typer.Typer, group: str) -> None:
-    for command in app.registered_commands:
-        command.epilog = (
-            _format_examples(EXAMPLES.get(f"{group} {command.name}".strip(), ())) or None
-        )
-    for info in app.registered_groups:
-        if info.typer_instance is not None and info.name:
-            name = str(info.name)
-            lines = [
-                example
-                for command, examples in EXAMPLES.items()
-                if command.split()[0] == name
-                for example in examples[:1]
-            ]
-            info.epilog = _format_examples(list(dict.fromkeys(lines)))
-            _add_group_examples(info.typer_instance, name)
-
-
-def _format_examples(lines: Sequence[str]) -> str:
-    """Formats each example as a paragraph, because rich joins adjacent lines."""
-    if not lines:
-        return ""
-    return "\n\n".join(["Examples:" if len(lines) > 1 else "Example:", *lines])

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 from node.base.config.settings import InvalidConfig
 from node.base.errors import ConfigError
-from node.cli.catalog import ENTRIES
 from node.cli.client import RequestFailed
-from node.cli.loader import build_app
+from node.cli.loader import build_app_for
 from node.cli.minio_command_line import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping, print_line
 
@@ -21,9 +21,10 @@ def run_command() -> None:
     enable_output_escaping()
     try:
         words = normalize_minio_command_line(sys.argv[1:])
-        entry = ENTRIES.get(words[0] if words else "")
-        is_enough = entry is not None and entry.name != "completion"
-        build_app([entry] if entry and is_enough else ENTRIES.values())(words)
+        app = build_app_for(words)
+        gc.freeze()  # no collection scans the modules, not even the one at exit
+        gc.enable()
+        app(words)
     except InvalidConfig as error:
         print_line("holdfast: invalid configuration:", err=True)
         for problem in error.problems:

@@ -32,6 +32,7 @@ from typing import NoReturn
 START_S = 120.0
 _PRELOADED = (
     "node.cli.runner",
+    "node.cli.serve",
     "node.app.launch.prepare",
     "node.app.process",
     "node.api.console.app",

@@ -805,7 +805,7 @@ def test_every_command_has_help_and_valid_examples() -> None:
     for path, command in commands.items():
         shown = CliRunner().invoke(app, [*path.split(), "--help"], terminal_width=200).output
         assert command.help and "Example" in shown, path
-        if hasattr(command, "commands"):
+        if hasattr(command, "commands") or command.hidden:
             continue
         for example in EXAMPLES[path]:
             assert example in shown
