@@ -12,9 +12,10 @@ from pathlib import Path
 
 from iam.entities import ROOT
 from node.app.launch.banner import describe_tolerance, format_banner
-from node.app.launch.local_credentials import serve_credential_location
+from node.app.launch.local_sockets import serve_description
 from node.app.launch.minio_folders import find_bucket_folders
 from node.app.launch.prepare import Launch
+from node.app.launch.public_urls import find_public_urls
 from node.app.storage_node import Node
 from node.base.config.options import build_local_url
 from node.base.errors import BucketAlreadyExists, HoldfastError
@@ -39,12 +40,10 @@ async def announce(launch: Launch, node: Node) -> None:
             node.core.log.warning("URL file cannot be written", reason=str(error))
     with contextlib.ExitStack() as cleanup:
         try:
-            if server := await serve_credential_location(
-                launch, s3_url, console_url, lambda: node.core.drive_paths
-            ):
-                cleanup.callback(server.close)
+            certificates = node.core.machine.certificates
+            await serve_description(launch, certificates, lambda: node.core.drive_paths, cleanup)
         except OSError as error:
-            node.core.log.warning("local commands cannot find the credentials", reason=str(error))
+            node.core.log.warning("local commands cannot find this node", reason=str(error))
         if len(node.core.node_names) == 1:
             await _announce_single_node(launch, node, s3_url, console_url)
         await asyncio.Event().wait()  # keeps the server open until shutdown
@@ -61,7 +60,8 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     disks = await node.core.machine.files.run(group_by_disk, tuple(paths))
     in_memory = await node.core.machine.files.run(list_folders_in_memory, tuple(paths))
     if is_text_format(settings.log_format, sys.stderr):
-        _print(format_banner(launch, version("holdfast"), codes, disks, in_memory))
+        urls = find_public_urls(settings, node.core.machine.certificates)
+        _print(format_banner(launch, version("holdfast"), codes, disks, in_memory, urls))
         return
     node.core.log.info(
         "node ready",

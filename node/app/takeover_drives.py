@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from node.app.core import ProcessCore
-from node.app.launch.folders import run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.model.names import is_valid_bucket_name
 from node.base.model.operation_pairs import Operation, State, find_obstacle

@@ -200,6 +200,14 @@ class ConfigError(HoldfastError):
     """The configuration is invalid. The message includes the remedy."""
 
 
+class InvalidConfig(ConfigError):
+    """The configuration is invalid. `problems` has one sentence per problem."""
+
+    def __init__(self, problems: tuple[str, ...]) -> None:
+        super().__init__("\n".join(problems))
+        self.problems = problems
+
+
 class CannotListen(ConfigError):
     """A listen address is unavailable, possibly because a previous process still uses it."""
 

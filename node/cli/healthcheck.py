@@ -39,6 +39,8 @@ def check_health(environ: Mapping[str, str], path: str) -> int:
         return 2
     target = quote(path, safe="/?&=%", errors="surrogateescape")
     status = _request_status(endpoint, target)
+    if not status and (actual := _find_actual_endpoint(endpoint)) != endpoint:
+        endpoint, status = actual, _request_status(actual, target)
     print_line(f"{endpoint}{target}: {status or 'no response'}")
     return 0 if status == 200 else 1
 
@@ -58,6 +60,17 @@ def find_local_endpoint(environ: Mapping[str, str]) -> str:
     except ValueError as error:
         raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
     return build_local_url(address, tls=values["tls_certificate"].text is not None)
+
+
+def _find_actual_endpoint(endpoint: str) -> str:
+    """The node may use HTTPS because of settings that this process does not have."""
+    from node.app.launch.local_node import find_trusted_node
+
+    try:
+        node = find_trusted_node(endpoint, None, _TIMEOUT_S)
+    except ValueError:  # the URL file is damaged
+        return endpoint
+    return node.description.s3 if node else endpoint
 
 
 def read_url_file(path: str | None) -> tuple[str, str] | None:

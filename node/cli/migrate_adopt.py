@@ -66,7 +66,7 @@ def _has_acls_enabled(source: BucketClient, bucket: str) -> bool:
     try:
         controls = source.request("GET", bucket_path(bucket), (("ownershipControls", ""),))
     except RequestFailed as error:
-        if "OwnershipControlsNotFoundError:" in str(error):
+        if error.code == "OwnershipControlsNotFoundError":
             return True
         raise
     return b"BucketOwnerEnforced" not in controls

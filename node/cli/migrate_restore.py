@@ -66,7 +66,7 @@ def _list_remote_buckets(api: AdminApi, target: str) -> set[str] | None:
     try:
         return set(api.fetch(responses.SourceBuckets, "GET", path).buckets)
     except RequestFailed as error:
-        if "403 AccessDenied" not in str(error).partition(" SourceRefuses: ")[2]:
+        if error.code != "SourceRefuses" or "403 AccessDenied" not in error.reason:
             raise
         return None
 
@@ -75,7 +75,7 @@ def _find_refusal(check: Callable[[str, str], object], remote: str, name: str) -
     try:
         check(remote, name)
     except RequestFailed as error:
-        if not (reason := str(error).partition(" SourceRefuses: ")[2]):
+        if error.code != "SourceRefuses":
             raise
-        return f"it has no rule for this target, and {reason}"
+        return f"it has no rule for this target, and {error.reason}"
     return ""

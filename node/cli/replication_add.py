@@ -18,7 +18,7 @@ from node.cli.terminal_output import print_document, print_line
 
 _TO = "TARGET[/BUCKET]"
 # These fail for every bucket alike, and a dead target would cost a timeout for each.
-_TARGET_ERRORS = (" NoSuchTarget: ", " TargetUnusable: ")
+_TARGET_ERRORS = ("NoSuchTarget", "TargetUnusable")
 
 
 def add_replication(
@@ -122,7 +122,7 @@ def _set_up(api: AdminApi, bucket: str, body: object) -> responses.ReplicationSe
     try:
         return decode_response(responses.ReplicationSetup, client.request("POST", path, body=body))
     except RequestFailed as error:
-        if not 400 <= error.status < 500 or any(code in str(error) for code in _TARGET_ERRORS):
+        if not 400 <= error.status < 500 or error.code in _TARGET_ERRORS:
             raise
         return responses.ReplicationSetup(bucket=bucket, destination="", refusals=(str(error),))
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 
-from node.base.config.settings import InvalidConfig
-from node.base.errors import ConfigError
+from node.base.errors import ConfigError, InvalidConfig
 from node.cli.client import RequestFailed
 from node.cli.loader import build_app_for
 from node.cli.minio_command_line import normalize_minio_command_line

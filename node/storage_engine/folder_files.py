@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from node.base.config import env_files
 from node.base.config.drive_reserve import KEPT_FROM_MOVES, DriveReserve
 from node.base.config.file_modes import make_private
 from node.base.config.minio_names import BESIDE_MINIO, TAKEOVER_NAME
@@ -51,7 +52,7 @@ JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 4
 # The generated secrets of a single node (node.app.launch.stored_secrets).
-SECRETS_NAME, SPARE_SECRETS_NAME = "holdfast.env", "holdfast.env.copy"
+SECRETS_NAME, SPARE_SECRETS_NAME = env_files.SECRETS_NAME, env_files.SPARE_SECRETS_NAME
 JOIN_NAME = "holdfast.env.join"  # node.app.launch.join_record
 # Empty files that record which root credentials were used (node.app.launch.credential_history).
 DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS = "root_is_default", "root_is_configured"

@@ -91,5 +91,5 @@ def test_stop_exits_cleanly_and_a_second_node_is_refused(world: DevCluster) -> N
     assert world.processes.pop(3).wait(15) == 0
     other = world.name(2)
     output = world.command("node", "restart", other, code=1)
-    assert "409 NodeNeeded" in output
+    assert "(NodeNeeded)" in output
     assert world.processes[2].poll() is None and world.log(2).count('"node serving"') == starts

@@ -13,7 +13,7 @@ import sys
 import pytest
 from botocore.exceptions import ClientError
 
-from node.base.config.settings import InvalidConfig
+from node.base.errors import ConfigError
 from node.cli.client import load_client_config
 from tests.servers.holdfast import PROGRAM
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
@@ -53,7 +53,7 @@ def start_on_a_terminal(servers, *arguments):
 
 def paste_example(servers, banner):
     """Runs the banner's shell lines, with `aws` replaced by a function, and returns a client for what they export."""
-    example = banner[banner.index("  Password") :].split("\n\n")[1]
+    example = banner.partition("as the root user:\n")[2].split("\n\n")[0]
     stand_in = "aws() { printenv AWS_ENDPOINT_URL AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY; }\n"
     url, *keys = servers.run(["bash", "-ec", stand_in + example]).stdout.split()[:3]
     return aws_client("s3", url, keys), keys[1]
@@ -123,20 +123,21 @@ def test_commands_find_generated_credentials_only_for_their_running_node(servers
     found = load_client_config({}, endpoint=f"http://localhost:{port}")
     assert (found.s3, found.password.value) == (url, password)
 
-    def assert_not_found(environ, endpoint=url, console=None):
-        with pytest.raises(InvalidConfig, match="HOLDFAST_ROOT_PASSWORD is not set"):
+    def assert_not_found(reason, environ, endpoint=url, console=None):
+        with pytest.raises(ConfigError, match=reason):
             load_client_config(environ, endpoint=endpoint, console=console)
 
-    assert_not_found({}, endpoint=elsewhere, console=found.console)
-    assert_not_found({}, console=elsewhere)
-    assert_not_found({"HOLDFAST_ROOT_USER": "alice"})
-    assert_not_found({"HOLDFAST_ROOT_USER_FILE": str(servers.dir / "missing")})
+    assert_not_found("no node is running", {}, endpoint=elsewhere, console=found.console)
+    assert_not_found("needs credentials", {}, console=elsewhere)
+    assert_not_found("HOLDFAST_ROOT_PASSWORD is not set", {"HOLDFAST_ROOT_USER": "alice"})
+    assert_not_found("cannot be read", {"HOLDFAST_ROOT_USER_FILE": str(servers.dir / "missing")})
+    assert_not_found("did you mean", {"HOLDFAST_ROOT_USR": "alice"})
     if os.geteuid() == 0:
         as_nobody = (
-            "import os; from node.cli.client import find_local_credentials as find; "
-            f"os.setuid(65534); print(find({url!r}, {found.console!r}))"
+            "import os; from node.app.launch.local_node import find_node_by_port as find; "
+            f"os.setuid(65534); print(find({port}, 60).read_credentials())"
         )
         assert servers.run([sys.executable, "-c", as_nobody]).stdout == "None\n"
     process.kill()
     process.wait(60)
-    assert_not_found({})
+    assert_not_found("no node is running", {})

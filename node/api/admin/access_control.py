@@ -273,8 +273,9 @@ class AccessControl:
         async def dependency(request: Request) -> Requester:
             requester = await self.authenticate(request)
             if not self.is_allowed(request, requester, full):
-                reason = ": only root can do this" if full.lower() in ROOT_ACTIONS else ""
-                raise AuthError("AccessDenied", f"Access Denied{reason}")
+                is_for_root = full.lower() in ROOT_ACTIONS
+                reason = "only root can do this" if is_for_root else f"{full} is not allowed"
+                raise AuthError("AccessDenied", f"Access Denied: {reason}")
             self._audit_action(request, requester, full)
             if needs_primary(request.method, request.scope["path"]):
                 await admit_change(request, self._services)

@@ -16,10 +16,10 @@ from node.app.joining.addresses import choose_peer_address
 from node.app.joining.admission import admit_node, find_joining_node
 from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Probe, ProbeResponse
 from node.app.launch.secrets_file import PASSWORD_KEK
-from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
 from node.app.takeover_drives import is_takeover_running
 from node.base.config.declarations import BY_NAME
+from node.base.config.minio_names import MINIO_DEFAULT
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST

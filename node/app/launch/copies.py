@@ -8,13 +8,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.folders import (
     Folder,
     find_newest_format,
     identify_folder,
     inspect_added_drives,
     inspect_folders,
-    run_on_each_folder,
     select_own_drives,
 )
 from node.app.launch.secrets_file import write_private_file

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from iam.errors import CorruptDirectory
 from iam.secrets import derive_kek
 from node.app.launch.folders import Folder, has_other_nodes
-from node.app.launch.stored_secrets import MINIO_DEFAULT, StoredSecrets
+from node.app.launch.stored_secrets import StoredSecrets
+from node.base.config.minio_names import MINIO_DEFAULT
 from node.base.config.settings import Settings
 from node.base.errors import ConfigError
 from node.cluster.drives.format_file import FormatError, decode_format

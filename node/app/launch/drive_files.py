@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.app.launch.folders import run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.secrets_file import CopyState, read_copies, repair_copy
 from node.storage_engine import folder_files
 

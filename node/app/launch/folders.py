@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
-import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
+from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.secrets_file import SecretsCopy, read_copies
 from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM
 from node.base.errors import ConfigError
@@ -26,9 +24,6 @@ from node.runtime.system.file_systems import Mount, find_mount
 from node.runtime.system.service_sandbox import explain_sandbox
 from node.storage_engine import folder_files, format_copy
 
-_T = TypeVar("_T")
-
-INSPECTION_TIMEOUT_S = 5.0
 _OTHER_SERVERS = {MINIO_SYSTEM: "MinIO", ".rustfs.sys": "RustFS"}
 _TAKEOVER = (
     "To take over a single node, stop it and give `holdfast server` the same folders "
@@ -175,22 +170,6 @@ def inspect_folders(paths: Sequence[str], running: set[str] | None = None) -> tu
         or Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")
         for path in dict.fromkeys(paths)
     )
-
-
-def run_on_each_folder(paths: Sequence[str], work: Callable[[str], _T]) -> dict[str, _T]:
-    """Returns the results that arrive in time. Uses a thread for each folder, because a hung mount blocks for ever."""
-    found: dict[str, _T] = {}
-
-    def run(path: str) -> None:
-        found[path] = work(path)
-
-    threads = [threading.Thread(target=run, args=(path,), daemon=True) for path in paths]
-    deadline = time.monotonic() + INSPECTION_TIMEOUT_S
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join(max(0.0, deadline - time.monotonic()))
-    return dict(found)
 
 
 def _inspect(path: str) -> Folder:

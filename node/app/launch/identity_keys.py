@@ -6,7 +6,8 @@ import contextlib
 from collections.abc import Sequence
 
 from iam.errors import CorruptDirectory
-from node.app.launch.folders import Folder, run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
+from node.app.launch.folders import Folder
 from node.services.identity.directory_encryption import read_kek_ids
 from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError

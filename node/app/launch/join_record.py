@@ -7,7 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from node.app.launch.folders import Folder, run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
+from node.app.launch.folders import Folder
 from node.app.launch.secrets_file import INHERITED, write_private_file
 from node.base.errors import ConfigError
 from node.cluster.drives.format_file import MAX_FORMAT_BYTES, ClusterLayout, decode_format

@@ -6,7 +6,8 @@ import os
 from collections.abc import Sequence
 from dataclasses import replace
 
-from node.app.launch.folders import list_bucket_folders, read_drive_format, run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
+from node.app.launch.folders import list_bucket_folders, read_drive_format
 from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM
 from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import parse_volume_entries

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from iam.model import Directory
-from node.app.launch.folders import INSPECTION_TIMEOUT_S, run_on_each_folder
+from node.app.launch.folder_threads import INSPECTION_TIMEOUT_S, run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import quote, unquote
 
-from node.app.launch.folders import Folder, read_drive_format, run_on_each_folder
+from node.app.launch.folder_threads import run_on_each_folder
+from node.app.launch.folders import Folder, read_drive_format
 from node.base.config.sources import get_os_environ
 from node.runtime.system.file_systems import describe_power_loss_risk, read_table
 

@@ -3,6 +3,8 @@
 The checksum is in a comment, so a shell and earlier releases can read the file. It is in the first line, so a truncated
 file cannot pass for one that never had a checksum. It covers only the values, so it survives an editor's changes of
 encoding, line endings, quotes and comments.
+
+Commands read the file at each run, so the modules that only a node needs are imported late.
 """
 
 from __future__ import annotations
@@ -20,18 +22,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.base.config import text_files
-from node.base.config.declarations import BY_NAME
-from node.base.config.env_files import parse_env_text
+from node.base.config.env_files import SECRETS_NAME, SPARE_SECRETS_NAME, parse_env_text
 from node.base.limits import MAX_CONFIG_BYTES
-from node.storage_engine import folder_files
 
-FILE_NAMES = (folder_files.SECRETS_NAME, folder_files.SPARE_SECRETS_NAME)
+FILE_NAMES = (SECRETS_NAME, SPARE_SECRETS_NAME)
 # The key that the root password gave before `holdfast secrets separate`. It is no setting, so it is in a comment.
 PASSWORD_KEK = "password_kek"
 # The settings that a node received when it joined, as JSON. They are only defaults, so they too are in a comment.
 INHERITED = "inherited"
 STORED_AS_VARIABLES = ("root_user", "root_password", "cluster_secret")
-_VARIABLES = {name: BY_NAME[name].env_variable for name in STORED_AS_VARIABLES}
+_VARIABLES = {name: f"HOLDFAST_{name.upper()}" for name in STORED_AS_VARIABLES}
 _CHECKSUM_LINE = re.compile(r"^# checksum (\S*)", re.MULTILINE)
 _KEK_LINE = re.compile(r"^# previous key ([0-9a-f]{64})\s*$", re.MULTILINE)
 _INHERITED_LINE = re.compile(r"^# inherited (\{.*\})\s*$", re.MULTILINE)
@@ -102,6 +102,8 @@ def _read_copy(path: Path) -> SecretsCopy:
 
 def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
     """Makes the file an intact copy of `values`, durably. Returns whether it lacked them. Raises OSError."""
+    from node.storage_engine import folder_files
+
     if copy.is_access_denied:  # it may be the only copy of the right secret
         raise PermissionError(errno.EACCES, f"{copy.path.name} {copy.problem}")
     first_line = f"# checksum {_compute_checksum(values)}\n"
@@ -113,7 +115,7 @@ def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
         return False
     if any(not values.get(name, "").startswith(text) for name, text in copy.values.items()):
         # This may be an edit, or the last copy of another node's secrets.
-        name = f"{folder_files.SECRETS_NAME}.replaced-{_compute_checksum(copy.values)}"
+        name = f"{SECRETS_NAME}.replaced-{_compute_checksum(copy.values)}"
         write_private_file(copy.path.with_name(name), copy.text.encode(), owner)
     lines = [first_line, _ADVICE, _HEADER]
     if PASSWORD_KEK in values:
@@ -127,6 +129,8 @@ def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
 
 def decode_inherited(text: str) -> dict[str, str]:
     """Raises ValueError. Omits settings that this version does not know."""
+    from node.base.config.declarations import BY_NAME
+
     return {name: str(value) for name, value in json.loads(text).items() if name in BY_NAME}
 
 
@@ -142,6 +146,8 @@ def _format_assignment(variable: str, text: str) -> str:
 
 def write_private_file(path: Path, data: bytes, owned_like: Path, mode: int = 0o600) -> None:
     """Replaces the file atomically and durably. Under sudo, `owned_like` keeps it readable for the node."""
+    from node.storage_engine import folder_files
+
     temporary = path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:

@@ -22,6 +22,7 @@ from node.app.launch.secrets_file import (
     decode_inherited,
 )
 from node.base.config.declarations import BY_NAME
+from node.base.config.minio_names import MINIO_DEFAULT
 from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
@@ -30,7 +31,6 @@ from node.services.identity.directory_encryption import kek_id
 from node.storage_engine import folder_files
 
 _CREDENTIALS = ("root_user", "root_password")
-MINIO_DEFAULT = "minioadmin"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

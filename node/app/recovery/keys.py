@@ -17,10 +17,10 @@ from iam.entities import ACCOUNT_ID, MasterKey
 from iam.errors import IamError
 from iam.secrets import derive_kek, unwrap_key
 from node.app.launch import secrets_file
-from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.recovery.folders import Folder
 from node.app.recovery.messages import Request, Unrecoverable
 from node.app.recovery.watch import Watch
+from node.base.config.minio_names import MINIO_DEFAULT
 from node.base.errors import HoldfastError
 from node.base.limits import DRIVE_MESSAGE_BYTES
 from node.base.model.encryption import CONTEXT, KEY_ID, KEY_MD5, VAULT_PREFIX, WRAPPED

@@ -7,6 +7,8 @@ from pathlib import Path
 
 from node.base.config import text_files
 
+# The files in each drive with the secrets that a node generated (node.app.launch.secrets_file)
+SECRETS_NAME, SPARE_SECRETS_NAME = "holdfast.env", "holdfast.env.copy"
 _ASSIGNMENT = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*)")
 _QUOTED = re.compile(r"""(["'])(.*?)\1(?:\s+#.*)?""")
 

@@ -43,17 +43,10 @@ from node.base.config.workers import (
     describe_unbudgeted_drives,
 )
 from node.base.errors import ConfigError
+from node.base.errors import InvalidConfig as InvalidConfig
 from node.base.limits import MAX_NODE_DRIVES
 
 SINGLE_NODE_PEER_LISTEN = ("127.0.0.1", 0)
-
-
-class InvalidConfig(ConfigError):
-    """The configuration is invalid. `problems` has one sentence per problem."""
-
-    def __init__(self, problems: tuple[str, ...]) -> None:
-        super().__init__("\n".join(problems))
-        self.problems = problems
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

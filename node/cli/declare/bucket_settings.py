@@ -8,12 +8,13 @@ from collections.abc import Mapping
 from typing import Any
 from xml.etree.ElementTree import Element, SubElement, tostring
 
-from defusedxml.ElementTree import ParseError, fromstring
+from defusedxml.ElementTree import fromstring
 
 from node.base.limits import MAX_BUCKETS_LISTED
 from node.base.model import setting_kinds as kinds
 from node.cli.admin_requests import Query, quote_path_segment
 from node.cli.client import ClientConfig, RequestFailed, send_signed_request
+from node.cli.request_errors import name_s3_permission, parse_s3_error
 
 Table = dict[str, Any]
 
@@ -89,7 +90,7 @@ class BucketClient:
         try:
             self.request("DELETE", bucket_path(bucket))
         except RequestFailed as error:
-            if error.status == 409 and "BucketNotEmpty:" in str(error):
+            if error.code == "BucketNotEmpty":
                 return False
             raise
         return True
@@ -100,7 +101,7 @@ class BucketClient:
         try:
             response = self.request("GET", bucket_path(bucket), ((kind.query, ""),))
         except RequestFailed as error:
-            if error.status == 404 and "NoSuchBucket:" not in str(error):
+            if error.status == 404 and error.code != "NoSuchBucket":
                 return {}
             raise
         found: Table = json.loads(response) if not kind.root else xml_to_table(fromstring(response))
@@ -132,12 +133,7 @@ class BucketClient:
         status, response = self._send(method, path, query, data, headers or {})
         if status < 300:
             return response
-        try:
-            error_body = fromstring(response)
-            reason = f"{error_body.findtext('{*}Code')}: {error_body.findtext('{*}Message')}"
-        except ParseError:
-            reason = ""
-        raise RequestFailed(f"{self._config.s3} returned {status} {reason}".strip(), status)
+        raise parse_s3_error(status, response, permission=name_s3_permission(method, path, query))
 
     def _send(
         self, method: str, path: str, query: Query, data: bytes, headers: Mapping[str, str]

@@ -68,7 +68,7 @@ def attach_policies(
     try:
         server.call_admin_encrypted("POST", "idp/builtin/policy/attach", body=body)
     except RequestFailed as error:
-        if "XMinioAdminPolicyChangeAlreadyApplied:" not in str(error):
+        if error.code != "XMinioAdminPolicyChangeAlreadyApplied":
             raise
     print_line(f"Attached {', '.join(policies)} to `{user or group}`.")
 

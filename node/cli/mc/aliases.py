@@ -19,6 +19,7 @@ from node.base.config.options import Secret
 from node.base.errors import ConfigError
 from node.cli.admin_requests import Command
 from node.cli.client import ClientConfig, RequestFailed, probe_http_status
+from node.cli.client_config import follow_local_node
 from node.cli.healthcheck import find_local_endpoint
 from node.cli.mc.server import POLL_S, STARTUP_WAIT_S, Server
 from node.cli.terminal_output import print_line
@@ -44,7 +45,7 @@ class Aliases:
         """Health checks use the alias `local` without defining it."""
         if name == "local" and self.find(name) is None:
             return find_local_endpoint(self._environ)
-        return self.require(name)["url"].rstrip("/")
+        return self._configure(self.require(name)).s3
 
     def require(self, name: str) -> Entry:
         entry = self.find(name)
@@ -55,6 +56,9 @@ class Aliases:
         return entry
 
     def connect(self, entry: Entry) -> Server:
+        return Server(self._configure(entry))
+
+    def _configure(self, entry: Entry) -> ClientConfig:
         config = ClientConfig(
             s3=entry["url"].rstrip("/"),
             console="",
@@ -63,7 +67,7 @@ class Aliases:
             region="us-east-1",
             verify_tls=self._verify_tls,
         )
-        return Server(config)
+        return follow_local_node(config)
 
     def save(self, name: str, entry: Entry) -> None:
         """Replaces the file in one step, because a health check may read it meanwhile. Its mode is 600."""
@@ -143,7 +147,7 @@ def set_alias(
     try:
         context.obj.connect(entry).request("GET", "/", (("max-buckets", "1"),))
     except RequestFailed as error:
-        if "AccessDenied:" not in str(error):  # the credentials are valid, but may not list
+        if error.code != "AccessDenied":  # the credentials are valid, but may not list
             raise
     context.obj.save(name, entry)
     print_line(f"Added `{name}` successfully.")

@@ -39,7 +39,7 @@ def make_buckets(
         try:
             target.server.create_bucket(target.bucket, object_lock=with_lock)
         except RequestFailed as error:
-            if not ((ignore_existing or target.key) and "BucketAlreadyOwnedByYou:" in str(error)):
+            if not ((ignore_existing or target.key) and error.code == "BucketAlreadyOwnedByYou"):
                 failures.append(f"{text}: {error}")
                 continue
         if with_versioning:

@@ -14,7 +14,9 @@ from typing import Any
 from node.api.minio.body_encryption import decrypt_body, encrypt_body, new_head
 from node.cli.admin_requests import Query
 from node.cli.client import ClientConfig, ConnectionFailed, RequestFailed, send_signed_request
+from node.cli.client_config import follow_local_node
 from node.cli.declare.bucket_settings import BucketClient
+from node.cli.request_errors import build_error
 from node.runtime.system.system_resources import SystemRng
 
 # Scripts start the server in the background, and pause only for as long as MinIO needs to start.
@@ -25,6 +27,19 @@ _EXPECTED_REGION = re.compile(rb"<Region>([\w-]+)</Region>")
 
 class Server(BucketClient):
     """Waits for a server that is starting, and learns its region from the first refusal."""
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        query: Query = (),
+        data: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+    ) -> bytes:
+        try:
+            return super().request(method, path, query, data, headers)
+        except RequestFailed as error:
+            raise _drop_advice(error) from error
 
     def _send(
         self, method: str, path: str, query: Query, data: bytes, headers: Mapping[str, str]
@@ -46,10 +61,11 @@ class Server(BucketClient):
         if status < 300:
             return body
         try:
-            reason = "{Code}: {Message}".format_map(json.loads(body))
+            error = json.loads(body)
+            code, reason = str(error["Code"]), str(error["Message"])
         except (ValueError, KeyError, TypeError):
-            reason = ""
-        raise RequestFailed(f"{config.s3} returned {status} {reason}".strip(), status)
+            code = reason = ""
+        raise _drop_advice(build_error(status, code, reason))
 
     def call_admin_encrypted(
         self, method: str, call: str, query: Query = (), body: object = None
@@ -60,6 +76,12 @@ class Server(BucketClient):
             data = encrypt_body(secret, new_head(SystemRng()), json.dumps(body).encode())
         response = self.call_admin(method, call, query, data)
         return json.loads(decrypt_body(secret, response)) if response else None
+
+
+def _drop_advice(error: RequestFailed) -> RequestFailed:
+    """The advice is about `holdfast` commands and variables, which the scripts that run `mc` do not use."""
+    text = f"{error.reason} ({error.code})" if error.reason else str(error)
+    return RequestFailed(text, error.status, error.code, error.reason)
 
 
 def _send_when_ready(
@@ -80,6 +102,9 @@ def _send_when_ready(
             if status != 503 or is_last:
                 return status, body
         except ConnectionFailed as error:
-            if is_last or not isinstance(error.__cause__, ConnectionRefusedError):
+            # A local node may have started with HTTPS since the alias was read.
+            previous, config = config.s3, follow_local_node(config)
+            is_starting = isinstance(error.__cause__, ConnectionRefusedError)
+            if is_last or not (is_starting or config.s3 != previous):
                 raise
         time.sleep(POLL_S)

@@ -15,7 +15,9 @@ from defusedxml.ElementTree import fromstring
 
 from iam.signer import encode_pairs, sign_headers
 from node.cli.admin_requests import Query
-from node.cli.client import ClientConfig, RequestFailed, load_tls_context
+from node.cli.client import ClientConfig, RequestFailed, explain_failure
+from node.cli.client_tls import choose_tls_context
+from node.cli.request_errors import build_error, parse_s3_error
 from node.services.remote_s3.object_metadata import decode_stored_header
 
 _TIMEOUT_S = 60.0  # without any byte; a node sends white space during a long copy
@@ -31,7 +33,9 @@ class BucketSession(contextlib.ExitStack):
         super().__init__()
         self._config, self.bucket = config, bucket
         self._http = self.enter_context(
-            httpx.Client(verify=load_tls_context(config.ca), timeout=_TIMEOUT_S, trust_env=False)
+            httpx.Client(
+                verify=choose_tls_context(config, config.s3), timeout=_TIMEOUT_S, trust_env=False
+            )
         )
 
     def build_path(self, key: str) -> str:
@@ -40,8 +44,7 @@ class BucketSession(contextlib.ExitStack):
     def head(self, key: str, query: Query) -> dict[str, str]:
         response = self._send("HEAD", key, query, {"x-amz-checksum-mode": "ENABLED"}, b"")
         if not response.is_success:
-            status = response.status_code
-            raise RequestFailed(f"HeadObject returned {status} {response.reason_phrase}", status)
+            raise parse_s3_error(response.status_code, b"")
         response.headers.encoding = "latin-1"
         return {name: decode_stored_header(value) for name, value in response.headers.items()}
 
@@ -58,12 +61,12 @@ class BucketSession(contextlib.ExitStack):
         try:
             root: Element = fromstring(_INVALID_XML.sub(b"?", response.content) or b"<Empty/>")
         except ParseError:
-            raise RequestFailed(f"{self._config.s3} returned {status} without valid XML") from None
+            raise RequestFailed(
+                f"the server at {self._config.s3} is not an S3 endpoint: check --endpoint (HTTP {status})"
+            ) from None
         # A long copy reports its failure after the status 200.
         if not response.is_success or root.tag.rpartition("}")[2] == "Error":
-            raise RequestFailed(
-                f"{root.findtext('{*}Code')}: {root.findtext('{*}Message')}", status
-            )
+            raise build_error(status, root.findtext("{*}Code", ""), root.findtext("{*}Message", ""))
         return root
 
     def get_setting(self, name: str) -> Element:
@@ -71,8 +74,12 @@ class BucketSession(contextlib.ExitStack):
         try:
             return self.request("GET", "", ((name, ""),))
         except RequestFailed as error:
-            if error.status == 404 and "NoSuchBucket:" not in str(error):
+            if error.status == 404 and error.code != "NoSuchBucket":
                 return Element("Empty")
+            if error.status == 404:
+                raise RequestFailed(
+                    f"bucket {self.bucket} does not exist. `holdfast bucket list` shows the buckets."
+                ) from error
             raise RequestFailed(f"cannot read {name} of {self.bucket}: {error}") from error
 
     def _send(
@@ -104,4 +111,9 @@ class BucketSession(contextlib.ExitStack):
                 extensions={"target": target.encode()},  # a URL would lose the ".." in a key
             )
         except httpx.HTTPError as error:
-            raise RequestFailed(f"no response from {config.s3} ({error})") from error
+            raise explain_failure(config.s3, _find_root_cause(error), _TIMEOUT_S) from error
+
+
+def _find_root_cause(error: BaseException) -> BaseException:
+    cause = error.__cause__ or error.__context__
+    return error if cause is None or isinstance(error, OSError) else _find_root_cause(cause)

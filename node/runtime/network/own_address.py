@@ -31,13 +31,17 @@ def find_default_interface_address() -> str:
     return ""
 
 
-def choose_certified_name(host: str, certificates: CertificateStore) -> str:
-    """Peers verify the address against the certificate, which may list the names of all nodes."""
+def list_certified_names(certificates: CertificateStore) -> list[str]:
     from cryptography import x509  # imported late: nodes without TLS start faster
 
     extensions = x509.load_pem_x509_certificate(certificates.bundle.certificate).extensions
     lists = (e.value for e in extensions if isinstance(e.value, x509.SubjectAlternativeName))
-    names = [str(name.value) for each in lists for name in each]
+    return [str(name.value) for each in lists for name in each]
+
+
+def choose_certified_name(host: str, certificates: CertificateStore) -> str:
+    """Peers verify the address against the certificate, which may list the names of all nodes."""
+    names = list_certified_names(certificates)
     if host in names:
         return host
     names = [name for name in names if is_domain_name(name) and not _is_loopback(name)]

@@ -6,9 +6,11 @@ previous certificate stays in use.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import ssl
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,11 +19,14 @@ from typing import TYPE_CHECKING
 from node.base.config import text_files
 from node.base.config.tls import TlsFiles
 from node.base.errors import ConfigError
+from node.base.limits import CERTIFICATE_CHECK_INTERVAL_S
 from node.runtime.system.file_reader import AsyncFileReader
 from node.runtime.system.shared_memory import create_memory_file
 
 if TYPE_CHECKING:
     from cryptography import x509
+
+_PEEK_S = 0.5  # a command waits for this read, even if the mount hangs
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +58,8 @@ class CertificateStore:
         self._paths = (files.certificate, files.key, *([files.ca] if files.ca else []))
         self._files = AsyncFileReader(self._paths)
         self._found = [_read_file(path) for path in self._paths]
-        self.bundle = self._parse_bundle(self._found)
+        self.bundle = self._previous = self._parse_bundle(self._found)
+        self._reloaded_at = 0.0
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.minimum_version = ssl.TLSVersion.TLSv1_2
         self.context.set_alpn_protocols(["http/1.1"])
@@ -77,8 +83,27 @@ class CertificateStore:
         # Try a scratch context first, to detect a mismatched key.
         self._load_into_context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
         self._load_into_context(self.context, material)
-        self.bundle, self._found = material, pem_contents
+        self._previous, self.bundle, self._found = self.bundle, material, pem_contents
+        self._reloaded_at = time.monotonic()
         return True
+
+    async def list_possibly_served(self) -> tuple[bytes, ...]:
+        """Returns the certificates, as DER, that the node's processes may present. Each reloads at its own time."""
+        from cryptography.hazmat.primitives.serialization import Encoding
+
+        texts = [self.bundle.certificate]
+        if time.monotonic() - self._reloaded_at < 2 * CERTIFICATE_CHECK_INTERVAL_S:
+            texts.append(self._previous.certificate)
+        with contextlib.suppress(OSError, ConfigError):
+            async with asyncio.timeout(_PEEK_S):
+                texts.append(self._parse_bundle(await self._files.read()).certificate)
+        leaves = (_parse_certificates(self.files.certificate, text)[0] for text in set(texts))
+        return tuple(sorted(leaf.public_bytes(Encoding.DER) for leaf in leaves))
+
+    def includes_own_root(self) -> bool:
+        """Returns whether the certificate's file is self-signed or ends in a root, so that clients can trust it."""
+        last = _parse_certificates(self.files.certificate, self.bundle.certificate)[-1]
+        return last.issuer == last.subject
 
     def _load_into_context(self, context: ssl.SSLContext, material: CertificateBundle) -> None:
         try:

@@ -173,8 +173,8 @@ class RealWorkshop(Installation):
         return time.time() + self.clock_offset_s
 
     def holdfast(self, *words):
-        clock = SimpleNamespace(now=self._read_clock)
-        with mock.patch("node.cli.client.SystemClock", lambda: clock):
+        clock = SimpleNamespace(time=self._read_clock)
+        with mock.patch("node.cli.client.time", clock):
             return super().holdfast(*words)
 
     def send(self, method, path, query=(), headers=None, body=b""):

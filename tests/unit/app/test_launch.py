@@ -150,7 +150,7 @@ def test_an_existing_node_starts_without_touching_a_missing_or_foreign_drive(tmp
 
 def test_a_hung_mount_is_reported_instead_of_blocking_the_start(monkeypatch):
     released = threading.Event()
-    monkeypatch.setattr(folders, "INSPECTION_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("node.app.launch.folder_threads.INSPECTION_TIMEOUT_S", 0.01)
     monkeypatch.setattr(os, "statvfs", lambda _: released.wait(60) and os.fstatvfs(-1))
     try:
         with pytest.raises(ConfigError, match="does not respond"):
@@ -167,12 +167,12 @@ def test_the_volumes_setting_creates_nothing_because_a_drive_may_not_be_mounted_
 @pytest.mark.parametrize(
     ("disks", "parity", "tolerance"),
     [
-        ("a", 0, "no drive failure"),
-        ("abcd", 2, "no drive failure"),
-        ("a bcd", 2, "no drive failure"),
-        ("a b cd", 2, "1 of 3 drives for reads and 0 for writes"),
-        ("a b c d", 2, "2 of 4 drives for reads and 1 for writes"),
-        ("a b c d e", 2, "2 of 5 drives for reads and 1 for writes"),
+        ("a", 0, "No redundancy: if this drive fails"),
+        ("abcd", 2, "on the same device: if it fails, objects may be lost"),
+        ("a bcd", 2, "on the same device: if it fails, objects may be lost"),
+        ("a b cd", 2, "survive the failure of 1 drive. Writes then pause"),
+        ("a b c d", 2, "2 drives. Writes continue after the failure of 1 drive"),
+        ("a b c d e", 2, "2 drives. Writes continue after the failure of 1 drive"),
     ],
 )
 def test_the_banner_states_the_true_tolerance(disks, parity, tolerance):

@@ -116,7 +116,7 @@ def test_a_drive_in_memory_gets_a_warning_and_no_promise(
     assert "in memory" in warning and warning in inspect_folder(f"{tmp_path}/pool/b", []).warnings
     in_memory = file_systems.list_folders_in_memory(["pool/a", "disk"])
     assert in_memory == ["pool/a"]
-    assert describe_tolerance([], [["pool/a"]], in_memory).startswith("no power loss")
+    assert describe_tolerance([], [["pool/a"]], in_memory).startswith("Not durable")
 
 
 def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(

@@ -604,15 +604,17 @@ def test_api_error_is_reported(node: str) -> None:
     Node.answers = {"/admin/v1/heal": (403, {"code": "AccessDenied", "message": "not yours"})}
     done = run("heal", "status", "--console", node, **ROOT)
     assert isinstance(done.exception, RequestFailed)
-    assert "403 AccessDenied: not yours" in str(done.exception)
+    assert str(done.exception) == "not yours (AccessDenied)"
     Node.answers = {"/admin/v1/heal": (422, {"detail": "wrong"})}
-    assert "422 wrong" in str(run("heal", "status", "--console", node, **ROOT).exception)
+    assert "wrong (HTTP 422)" in str(run("heal", "status", "--console", node, **ROOT).exception)
 
 
 def test_unreachable_node_error_has_a_remedy(refusing_address: str) -> None:
-    done = holdfast("status", "--console", f"http://{refusing_address}", **ROOT)
+    done = holdfast("status", "--endpoint", f"http://{refusing_address}", **ROOT)
     assert done.returncode == 1
-    assert "Check that the node is running" in done.stderr
+    assert done.stderr.startswith(
+        f"holdfast: no node is running at http://{refusing_address}. Start"
+    )
     assert "Traceback" not in done.stderr
 
 
@@ -631,10 +633,11 @@ def test_the_console_is_one_port_higher() -> None:
     assert (access.s3, access.console) == ("http://h:1", "http://h:2")
 
 
-def test_client_credentials_are_required() -> None:
-    with pytest.raises(InvalidConfig) as caught:
-        load_client_config({})
-    assert len(caught.value.problems) == 2
+def test_client_credentials_are_required(node: str, refusing_address: str) -> None:
+    with pytest.raises(ConfigError, match=r"needs credentials.*ROOT_USER.*ROOT_PASSWORD"):
+        load_client_config({}, endpoint=node)
+    with pytest.raises(ConfigError, match=r"no node is running.*--endpoint"):
+        load_client_config({}, endpoint=f"http://{refusing_address}")
 
 
 @pytest.mark.parametrize("text", ["node2:9002:/data/disk3", "node2:9002/data/disk3/"])
