@@ -22,40 +22,47 @@ AccountName = Annotated[str, typer.Argument(help="Name of the account.")]
 
 
 def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
-    """List all accounts except the default account."""
+    """List the additional accounts. The root user's own account is not among them."""
     response = api.request("GET", "/accounts")
     if as_json:
         print_json(response)
         return
     accounts = decode_response(responses.Accounts, response).accounts
     print_rows(
-        ("display_name", "account_id", "access_keys"),
+        ("name", "account ID", "access keys"),
         [(each.display_name, each.account_id, each.access_keys) for each in accounts],
+        if_empty="There are no additional accounts. Create one with `holdfast account create NAME`.",
     )
 
 
-def _add_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -> None:
-    """Create an account and an access key with full access to it. The secret key is shown only once."""
+def _create_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -> None:
+    """Create an account with its own users and buckets.
+
+    Use one for a team or customer that manages itself. The command prints an access key with full access to the new
+    account. Its secret key is shown only once.
+    """
     response = api.request("POST", "/accounts", {"name": name})
     if as_json:
         print_json(response)
         return
     account = decode_response(responses.CreatedAccount, response)
-    print_line(f"canonical id  {account.id}")
-    print_line(f"account id    {account.account_id}")
-    print_line(f"display name  {account.display_name}")
+    print_line(
+        f"Created account {account.display_name}. Save the secret key now: it is not shown again."
+    )
     print_line(f"access key    {account.access_key}")
     print_line(f"secret key    {account.secret_key}")
+    print_line(f"account ID    {account.account_id} (for policies)")
+    print_line(f"canonical ID  {account.id} (for ACLs)")
 
 
-def _remove_account(api: AdminApi, name: AccountName) -> None:
-    """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
+def _delete_account(api: AdminApi, name: AccountName) -> None:
+    """Delete an account. It must have no users, groups, roles or policies. Its buckets are kept."""
     api.request("DELETE", f"/accounts/{quote_path_segment(name)}")
-    print_line(f"removed account {name}")
+    print_line(f"Deleted account {name}. Any buckets that it owned are kept.")
 
 
 COMMANDS: dict[str, Command] = {
     "list": _list_accounts,
-    "create": _add_account,
-    "delete": _remove_account,
+    "create": _create_account,
+    "delete": _delete_account,
 }

@@ -27,11 +27,15 @@ from node.cli.terminal_output import make_plain_console, make_table, print_docum
 T = TypeVar("T")
 Command = Callable[..., None]
 Query = tuple[tuple[str, str], ...]
-AsJson = Annotated[bool, typer.Option("--json", help="Print the response as JSON.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, for scripts.")]
 
 _CONNECTION_OPTIONS = {
-    "endpoint": typer.Option(None, help="S3 endpoint of a node. Default: HOLDFAST_ENDPOINT."),
-    "console": typer.Option(None, "--console", help="Console endpoint. Default: the S3 port + 1."),
+    "endpoint": typer.Option(
+        None, help="S3 address of a node. Default: HOLDFAST_ENDPOINT, or the node on this machine."
+    ),
+    "console": typer.Option(
+        None, "--console", help="Address of its console. Default: the S3 port + 1."
+    ),
 }
 
 
@@ -135,11 +139,13 @@ def print_json(answer: object) -> None:
     print_document(json.dumps(answer, indent=2) + "\n")
 
 
-def print_rows(columns: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> None:
+def print_rows(
+    columns: tuple[str, ...], rows: Iterable[tuple[object, ...]], *, if_empty: str = ""
+) -> None:
     shown = make_table(*columns)
     for row in rows:
         shown.add_row(*(_format_cell(cell) for cell in row))
-    make_plain_console().print(shown)
+    make_plain_console().print(if_empty if if_empty and not shown.row_count else shown)
 
 
 def _format_cell(value: object) -> str:

@@ -30,6 +30,10 @@ def parse_duration(text: str, *, plain_unit: str = "") -> int:
     return seconds
 
 
+def is_duration(text: str) -> bool:
+    return _match_duration(text) is not None
+
+
 def parse_future_time(text: str, now: datetime | None = None) -> datetime:
     """Returns the time after a duration, or an ISO 8601 time (UTC unless it has an offset). Raises ConfigError."""
     now = now or datetime.now(UTC)

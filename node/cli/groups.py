@@ -31,19 +31,22 @@ def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows(
         ("name", "policies", "members"),
         [(each.name, each.policies, each.members) for each in groups],
+        if_empty="There are no groups. Create one with `holdfast group create NAME`.",
     )
 
 
-def _add_group(api: AdminApi, name: Group) -> None:
+def _create_group(api: AdminApi, name: Group) -> None:
     """Create a group. Use `holdfast policy attach --group` to grant permissions to its members."""
     api.request("POST", "/groups", {"name": name})
-    print_line(f"created group {name}")
+    print_line(f"Created group {name}. It has no members or permissions yet:")
+    print_line(f"  holdfast group add-member {name} USER")
+    print_line(f"  holdfast policy attach POLICY --group {name}")
 
 
-def _remove_group(api: AdminApi, name: Group) -> None:
-    """Remove a group that has no members."""
+def _delete_group(api: AdminApi, name: Group) -> None:
+    """Delete a group that has no members."""
     api.request("DELETE", f"/groups/{quote_path_segment(name)}")
-    print_line(f"removed group {name}")
+    print_line(f"Deleted group {name}.")
 
 
 def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
@@ -51,12 +54,17 @@ def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
     groups = api.fetch_all(responses.Group, "groups")
     found = next((row for row in groups if row.name == group), None)
     if found is None:
-        raise RequestFailed(f"group {group} does not exist")
+        raise RequestFailed(
+            f"group {group} does not exist. `holdfast group list` shows the groups."
+        )
     if found.members is None:
         raise RequestFailed(f"listing the members of {group} requires the permission iam:GetGroup")
     if as_json:
         print_json({"members": found.members})
         return
+    if not found.members:
+        advice = f"Add one with `holdfast group add-member {group} USER`."
+        print_line(f"Group {group} has no members. {advice}", err=True)
     for member in found.members:
         print_line(member)
 
@@ -64,13 +72,13 @@ def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
 def _add_member(api: AdminApi, group: Group, user: User) -> None:
     """Add a user to a group."""
     api.request("PUT", _member_path(group, user))
-    print_line(f"added {user} to group {group}")
+    print_line(f"Added {user} to group {group}.")
 
 
 def _remove_member(api: AdminApi, group: Group, user: User) -> None:
     """Remove a user from a group."""
     api.request("DELETE", _member_path(group, user))
-    print_line(f"removed {user} from group {group}")
+    print_line(f"Removed {user} from group {group}.")
 
 
 def _member_path(group: str, user: str) -> str:
@@ -79,9 +87,9 @@ def _member_path(group: str, user: str) -> str:
 
 COMMANDS: dict[str, Command] = {
     "list": _list_groups,
-    "create": _add_group,
-    "delete": _remove_group,
+    "create": _create_group,
     "members": _list_members,
     "add-member": _add_member,
     "remove-member": _remove_member,
+    "delete": _delete_group,
 }

@@ -132,7 +132,7 @@ def test_a_damaged_survivor_is_salvaged_and_rebuilds_the_lost_drive(
     assert "is intact" in node.command("drive", "salvage", "--last-copy", first)
 
     def accept(drive: Path) -> bool:
-        return f"accepted {drive}" in node.command("drive", "accept", f"{name}{drive}", code=None)
+        return f"Accepted {drive}" in node.command("drive", "accept", f"{name}{drive}", code=None)
 
     node.launch()
     for drive in (first, second):

@@ -2,29 +2,33 @@
 
 from __future__ import annotations
 
-import re
-from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
 
-from node.base.errors import ConfigError
-from node.base.model.names import is_valid_bucket_name
 from node.cli.admin_requests import AdminApi
+from node.cli.arguments import is_duration, parse_past_time, split_object_path
 from node.cli.terminal_output import print_line
 
 
 def rewind_bucket(
     api: AdminApi,
-    bucket: Annotated[str, typer.Argument(help="Name of the bucket.")],
+    bucket: Annotated[
+        str,
+        typer.Argument(
+            metavar="BUCKET[/PREFIX]",
+            help="A bucket, or only its objects whose names start with PREFIX, as in photos/2025/.",
+        ),
+    ],
     to: Annotated[
         str,
         typer.Option(
             metavar="TIME",
-            help="The moment with its time zone, such as 2026-03-01T14:30Z. Versions of exactly that time count.",
+            help="How long ago, such as 15m, 1h or 2d, or a time with its zone, such as 2026-03-01T14:30Z. "
+            "Versions of exactly that time count.",
         ),
     ],
-    prefix: Annotated[str, typer.Option(help="Rewind only the keys with this prefix.")] = "",
+    prefix: Annotated[str, typer.Option(help="Same as BUCKET/PREFIX.")] = "",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="List the changes without making them.")
     ] = False,
@@ -38,30 +42,38 @@ def rewind_bucket(
         ),
     ] = False,
 ) -> None:
-    """Put a versioned bucket back to an earlier moment, without deleting any version.
+    """Undo all changes to a bucket or folder since a given time.
 
-    Each key's version of that time is copied to become the current one, and newer keys get a delete marker. A copy
-    keeps the ETag, checksum, metadata and master key, and the version's present tags and ACL. It has no encryption
-    context or legal hold, and gets the bucket's default retention. Cold data returns to the drives.
+    The bucket needs versioning. Each object's version of that time is copied to become the current one, and newer
+    objects are marked as deleted. No version is removed, so you can undo a rewind with another one. Try --dry-run
+    first.
 
-    The command exits with code 1 if it skips a key, such as one that needs a customer key (SSE-C) or that changes
-    meanwhile. Repeat it to continue after an interruption.
+    A copy keeps the ETag, checksum, metadata and master key, and the version's present tags and ACL. It has no
+    encryption context or legal hold, and gets the bucket's default retention. Cold data returns to the drives.
+
+    The command exits with code 1 if it skips an object, such as one that needs a customer key (SSE-C) or that changes
+    meanwhile. After an interruption, repeat it with the same time to continue.
     """
     # Imported here to keep httpx out of the start of other commands.
     from node.cli.rewind.rewinder import Rewinder
     from node.cli.rewind.session import BucketSession
 
-    if not is_valid_bucket_name(bucket):
-        raise ConfigError(f"{bucket!r} is not a valid bucket name; select a folder with --prefix")
-    if prefix.encode(errors="replace").decode() != prefix:
-        raise ConfigError("--prefix is not valid UTF-8")
-    moment = _parse_moment(to)
+    bucket, prefix = split_object_path(bucket, prefix)
+    moment = parse_past_time(to)
+    repeat = "repeat the command"
+    if is_duration(to):  # it means another moment in each run
+        moment = moment.replace(microsecond=0)
+        repeat += f" with --to {moment:%Y-%m-%dT%H:%M:%SZ}"
+        print_line(
+            f"{to} ago was {moment:%Y-%m-%d %H:%M:%S} UTC. For the same moment later, {repeat}.",
+            err=True,
+        )
     with BucketSession(api.config, bucket) as session:
         rewinder = Rewinder(session, prefix, moment, dry_run=dry_run, force=force)
         try:
             rewinder.run()
         except KeyboardInterrupt:
-            print_line("the rewind was interrupted; repeat the command to continue", err=True)
+            print_line(f"The rewind was interrupted. To continue, {repeat}.", err=True)
             raise
         finally:
             if counts := rewinder.counts:
@@ -70,16 +82,3 @@ def rewind_bucket(
                     f"marked as deleted, {counts['unchanged']:,} unchanged, {counts['skipped']:,} skipped"
                 )
     raise typer.Exit(1 if counts["skipped"] else 0)
-
-
-def _parse_moment(text: str) -> datetime:
-    example = "write it as 2026-03-01T14:30Z for UTC, or as 2026-03-01T15:30+01:00"
-    try:
-        moment = datetime.fromisoformat(re.sub(r" ?UTC$", "Z", text))  # as alerts print it
-    except ValueError:
-        raise ConfigError(f"{text!r} is not a time: {example}") from None
-    if moment.tzinfo is None:  # a container's local time is rarely its owner's
-        raise ConfigError(f"{text!r} has no time zone: {example}")
-    if moment > datetime.now(UTC):
-        raise ConfigError(f"{text!r} is in the future")
-    return moment

@@ -38,7 +38,7 @@ class Rewinder:
         self._check_selection()
         if self._expiration_days is not None:
             print_line(
-                f"warning: a lifecycle rule deletes noncurrent versions after {self._expiration_days} days. "
+                f"warning: a lifecycle rule deletes old versions after {self._expiration_days} days. "
                 "Those that it has deleted cannot be restored, and it will delete those that a rewind replaces.",
                 err=True,
             )
@@ -70,7 +70,8 @@ class Rewinder:
         if self._session.get_setting("versioning").findtext("{*}Status") != "Enabled":
             raise RequestFailed(
                 f"versioning of {self._session.bucket} is off or suspended, so a rewind would destroy the "
-                "current objects: enable it first"
+                f"current objects. Turn it on with `holdfast bucket versioning {self._session.bucket} on`; "
+                "changes made without versioning cannot be undone."
             )
 
     def _report(self, key: str, result: Outcome | RequestFailed) -> None:

@@ -271,6 +271,14 @@ def test_a_mistyped_year_or_prefix_is_refused(bucket: Bucket) -> None:
     assert bucket.read_bodies() == {}
 
 
+def test_a_duration_is_a_time_ago_and_the_output_names_that_time(bucket: Bucket) -> None:
+    bucket.put("key", b"new")
+    output = bucket.rewind("1h", "--force")
+    named = datetime.fromisoformat(output.partition("--to ")[2].partition(".")[0])
+    assert timedelta(hours=1) <= datetime.now(UTC) - named < timedelta(hours=2)
+    assert bucket.read_bodies() == {}
+
+
 @pytest.mark.parametrize(
     ("error", "code"), [(KeyboardInterrupt(), 130), (RequestFailed("QuotaExceeded: full", 403), 1)]
 )

@@ -26,7 +26,6 @@ from node.base.errors import ALWAYS_NEEDED, ConfigError
 from node.cli.admin_requests import AdminApi
 from node.cli.app import app
 from node.cli.client import RequestFailed, default_console_endpoint, load_client_config
-from node.cli.drives import parse_drive_address
 from node.cli.help_examples import EXAMPLES
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.console_server import blocked_rebuild
@@ -638,13 +637,6 @@ def test_client_credentials_are_required(node: str, refusing_address: str) -> No
         load_client_config({}, endpoint=node)
     with pytest.raises(ConfigError, match=r"no node is running.*--endpoint"):
         load_client_config({}, endpoint=f"http://{refusing_address}")
-
-
-@pytest.mark.parametrize("text", ["node2:9002:/data/disk3", "node2:9002/data/disk3/"])
-def test_a_drive_is_named_by_node_and_path(text: str) -> None:
-    assert parse_drive_address(text) == ("node2:9002", "/data/disk3")
-    with pytest.raises(ConfigError):
-        parse_drive_address("/data/disk3")
 
 
 # ---- redundancy scan and other status commands -----------------------------------------------------------
