@@ -19,6 +19,11 @@ _UsageError: Any = typer.BadParameter.__base__  # Typer does not export it
 
 
 class HoldfastCommand(TyperCommand):
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        for parameter in self.params:
+            _skip_needless_conversion(parameter)
+
     def get_help(self, ctx: Any) -> str:
         return _format_help(ctx)
 
@@ -36,6 +41,11 @@ class HoldfastCommand(TyperCommand):
 
 
 class HoldfastGroup(TyperGroup):
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        for parameter in self.params:
+            _skip_needless_conversion(parameter)
+
     def get_help(self, ctx: Any) -> str:
         return _format_help(ctx)
 
@@ -58,6 +68,22 @@ class HoldfastGroup(TyperGroup):
             known = list_subcommands(self) if ctx.parent else ENTRIES
             _fail(describe_unknown_command(get_command_path(ctx), args[0], known), EXIT_USAGE)
         return super().resolve_command(ctx, args)
+
+
+def _skip_needless_conversion(parameter: Any) -> None:
+    """Passes on plain text and absent values. Typer would import Pydantic for them, which doubles the CPU time."""
+    described = getattr(parameter, "type_descriptor", None)  # older versions do without Pydantic
+    if described is None or parameter.callback or parameter.multiple or parameter.nargs != 1:
+        return
+    is_text = described.annotation is str and described.parameter_info.parser is None
+    convert = parameter.process_value
+
+    def process_value(context: Any, value: Any) -> Any:
+        is_absent = value is None and not parameter.required
+        is_plain = is_text and isinstance(value, str) and value.isascii()
+        return value if is_absent or is_plain else convert(context, value)
+
+    parameter.process_value = process_value
 
 
 def _format_help(context: Any) -> str:
