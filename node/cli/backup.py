@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -41,10 +42,11 @@ PassphraseFile = Annotated[
 
 
 def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = None) -> None:
-    """Save the identities, master keys and bucket settings of all accounts to an encrypted file. Requires root.
+    """Save all users, access keys, policies, master keys and bucket settings to an encrypted file.
 
-    The file contains no objects, so the command names the buckets that are not replicated elsewhere. It replaces only
-    an earlier backup of the same cluster, and only when it is complete.
+    The file contains no objects: copy those with `holdfast replication add` or a standby. The command needs the root
+    credentials, and asks for a passphrase, without which the file cannot be restored. An existing file is replaced
+    only if it is a backup of the same store.
     """
     check_backup_path(file)
     passphrase = read_passphrase(passphrase_file, is_new=True)
@@ -56,7 +58,7 @@ def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = N
     except (InvalidBackup, RequestFailed) as error:
         raise RequestFailed(f"{file} was not written: {error}") from None
     write_backup_file(file, data, cluster_id)
-    print_line(f"saved to {file}: {_format_counts(backup)}")
+    print_line(f"Saved to {file}: {_format_counts(backup)}.")
     _print_warnings(describe_unfinished_migrations(backup))
     _warn_of_buckets_without_copy(
         backup,
@@ -73,10 +75,10 @@ def restore_backup(
         bool, typer.Option("--dry-run", help="Check the file and the cluster, and change nothing.")
     ] = False,
 ) -> None:
-    """Restore a backup into a new cluster, with empty buckets. Requires root.
+    """Restore users, access keys, policies, master keys and empty buckets into a new store.
 
-    Nothing is overwritten, and an interrupted restore can be repeated. Nothing changes if the cluster has other
-    identities, or another bucket with a name from the backup.
+    The command needs the root credentials. It overwrites nothing, and can be repeated after an interruption. It changes
+    nothing if the store already has other users, or another bucket with a name from the backup.
     """
     check_backup_path(file)
     try:
@@ -86,7 +88,7 @@ def restore_backup(
     except InvalidBackup as error:
         raise ConfigError(f"cannot restore {file}: {error}") from None
     created = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(backup.created_s))
-    print_line(f"backup of {created}: {_format_counts(backup)}")
+    print_line(f"The backup of {created} has {_format_counts(backup)}.")
     plan = plan_restore(backup, _fetch_backup(api), api.config.user)
     if plan.conflicts:
         for conflict in plan.conflicts[:_MAX_CONFLICTS_SHOWN]:
@@ -99,13 +101,13 @@ def restore_backup(
     if not dry_run:
         _send_pages(api, plan)
     if plan.identities or plan.buckets:
-        print_line(f"{'would restore' if dry_run else 'restored'}: {_format_counts(plan)}")
+        print_line(f"{'Would restore' if dry_run else 'Restored'} {_format_counts(plan)}.")
     else:
-        print_line("nothing is left to restore")
+        print_line("Nothing is left to restore: the store already has all of it.")
     _warn_of_buckets_without_copy(
         backup,
         "buckets are restored empty, and these had no complete copy elsewhere",
-        "Their objects return only as far as you have another copy.",
+        "To get their objects back, upload them from another copy, if you have one.",
     )
 
 
@@ -156,7 +158,14 @@ def _send_pages(api: AdminApi, plan: RestorePlan) -> None:
 def _format_counts(contents: Backup | RestorePlan) -> str:
     counts = sorted(Counter(record.kind for record in contents.identities).items())
     counts.append(("buckets", len(contents.buckets)))
-    return ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts)
+    return ", ".join(f"{count:,} {_name_kind(kind, count)}" for kind, count in counts)
+
+
+def _name_kind(kind: str, count: int) -> str:
+    plural = {"alias": "account aliases", "mfa_devices": "MFA devices"}.get(
+        kind, kind.replace("_", " ")
+    )
+    return plural if count != 1 else re.sub("(?<=alias)es$|s$", "", plural.replace("ies", "y"))
 
 
 def _warn_of_buckets_without_copy(backup: Backup, heading: str, advice: str) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from node.base.config import text_files
 from node.base.errors import ConfigError
 from node.base.limits import MIB, MIN_PASSWORD_CHARACTERS
+from node.cli.terminal_output import print_line
 from node.services.backup import encryption
 
 
@@ -22,13 +23,19 @@ def read_passphrase(file: Path | None, *, is_new: bool = False) -> str:
             passphrase = _prompt(is_new)
         else:
             text = text_files.read_stdin() if str(file) == "-" else text_files.read(file)
-            passphrase = text.strip("\n")
+            passphrase = "\n".join(line for line in text.split("\n") if line.strip()) or text.strip(
+                "\n"
+            )
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot read the passphrase: {error}") from None
     if not passphrase or "\n" in passphrase:
         raise ConfigError("the passphrase must be exactly one line, and not empty")
     if is_new and len(passphrase) < MIN_PASSWORD_CHARACTERS:
         raise ConfigError(f"the passphrase needs at least {MIN_PASSWORD_CHARACTERS} characters")
+    if is_new and passphrase != passphrase.strip():
+        print_line(
+            "warning: the passphrase begins or ends with white space, which is part of it", err=True
+        )
     return passphrase
 
 
@@ -37,7 +44,7 @@ def _prompt(is_new: bool) -> str:
         raise ConfigError("there is no terminal to ask for the passphrase: use --passphrase-file")
     passphrase = getpass.getpass("Passphrase: ")
     if is_new and getpass.getpass("Repeat the passphrase: ") != passphrase:
-        raise ConfigError("the passphrases differ")
+        raise ConfigError("the two passphrases differ: run the command again")
     return passphrase
 
 

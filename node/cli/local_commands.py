@@ -1,4 +1,4 @@
-"""Commands that run locally: config, plan, version, healthcheck and export."""
+"""Commands that run locally: plan, version, healthcheck and export."""
 
 from __future__ import annotations
 
@@ -13,17 +13,13 @@ import typer
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
-from node.base.config.settings import InvalidConfig, build_settings, check_pool_geometry
+from node.base.config.settings import check_pool_geometry
 from node.base.config.sizes import parse_decimal_or_binary_size
-from node.base.config.sources import get_os_environ, resolve_settings
+from node.base.config.sources import get_os_environ
 from node.base.config.volumes import node_names, parse_volumes, sites_by_node
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES
 from node.base.model.quantities import format_count, format_size
-from node.cli import secrets, serve
-from node.cli.admin_requests import add_commands
-from node.cli.declare.apply import apply_config
-from node.cli.declare.export import export_config
 from node.cli.healthcheck import DEFAULT_PATH, check_health
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
@@ -43,57 +39,6 @@ _FILES = {
     BundledFile.DASHBOARD: "dashboard.json",
     BundledFile.CONSTRAINTS: "constraints.txt",
 }
-
-
-def register_commands(app: typer.Typer) -> None:
-    serve.register_commands(app)
-    app.add_typer(_build_config_app(), name="config")
-    app.add_typer(secrets.app, name="secrets", no_args_is_help=True)
-    app.command("plan")(plan_capacity)
-    app.command("version")(print_version)
-    app.command("healthcheck")(healthcheck)
-    app.command("export")(print_bundled_file)
-
-
-def _build_config_app() -> typer.Typer:
-    app = typer.Typer(
-        invoke_without_command=True,
-        help="Show a node's settings, or apply and export the cluster's users, policies and buckets.",
-        pretty_exceptions_enable=False,
-    )
-    app.callback()(show_config)
-    add_commands(app, {"apply": apply_config, "export": export_config})
-    return app
-
-
-def show_config(
-    context: typer.Context,
-    config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
-) -> None:
-    """Show the effective settings, their origin and any errors. Secrets are hidden."""
-    if context.invoked_subcommand:
-        return
-    resolved = resolve_settings({"config": config}, get_os_environ())
-    problem: InvalidConfig | None = None
-    try:
-        build_settings(resolved)
-    except InvalidConfig as error:
-        problem = error
-    shown = make_table("name", "value", "origin")
-    for value in resolved.values.values():
-        origin = value.origin if value.text else "not set"
-        shown.add_row(value.option.env_variable, value.display_value, origin)
-    make_plain_console().print(shown)
-    for warning in resolved.warnings:
-        print_line(f"warning: {warning}", err=True)
-    if not resolved.values["volumes"].text:
-        print_line(
-            "note: this checks only variables and the configuration file. A single node that is given folders, "
-            "as by `holdfast serve FOLDER` or the image, needs no volume list and can generate its credentials.",
-            err=True,
-        )
-    if problem is not None:
-        raise problem
 
 
 def plan_capacity(
@@ -188,12 +133,6 @@ def plan_capacity(
 def print_version() -> None:
     """Show the version."""
     print_line(f"holdfast {distribution_version('holdfast')}")
-
-
-def handle_version_flag(wanted: bool) -> None:
-    if wanted:
-        print_version()
-        raise typer.Exit
 
 
 def healthcheck(

@@ -86,6 +86,25 @@ class BucketCopiesList(Struct, frozen=True, kw_only=True):
     next_after: str | None = None
 
 
+class BucketKey(Struct, frozen=True, kw_only=True):
+    access_key: str
+    secret_key: str
+    name: str = ""
+    expires_s: float | None = None
+    user: str
+    bucket: str
+    read_only: bool
+    region: str
+    endpoint: str = ""
+
+
+class Capacity(Struct, frozen=True, kw_only=True):
+    free_bytes: int
+    protected_free_bytes: int
+    reclaimable_bytes: int = 0
+    full: bool = False
+
+
 class ClockStatus(Struct, frozen=True, kw_only=True):
     trusted_s: float
     system_s: float
@@ -279,13 +298,6 @@ class ClusterUsage(Struct, frozen=True, kw_only=True):
     upload_bytes: int | None = None
 
 
-class Capacity(Struct, frozen=True, kw_only=True):
-    free_bytes: int
-    protected_free_bytes: int
-    reclaimable_bytes: int = 0
-    full: bool = False
-
-
 class Problem(Struct, frozen=True, kw_only=True):
     code: str
     subject: str
@@ -358,6 +370,17 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] | None = None
     standby: Standby | None = None
+    alert_targets: tuple[str, ...] | None = None
+
+
+class ConfigValue(Struct, frozen=True, kw_only=True):
+    name: str
+    value: str
+    origin: str
+
+
+class Config(Struct, frozen=True, kw_only=True):
+    values: tuple[ConfigValue, ...]
 
 
 class CreatedAccount(Struct, frozen=True, kw_only=True):
@@ -373,6 +396,11 @@ class DeclarationPage(Struct, frozen=True, kw_only=True):
     version: int
     entities: dict[str, dict[str, object]]
     next_after: str
+
+
+class DeletedKey(Struct, frozen=True, kw_only=True):
+    user: str
+    user_deleted: bool = False
 
 
 class VersionDifference(Struct, frozen=True, kw_only=True):
@@ -461,6 +489,25 @@ class Jobs(Struct, frozen=True, kw_only=True):
     jobs: tuple[Job, ...]
     client_load: float
     unreported: tuple[str, ...] = ()
+
+
+class KeyOverview(Struct, frozen=True, kw_only=True):
+    access_key: str
+    enabled: bool
+    created_s: float
+    used_s: float | None = None
+    name: str = ""
+    expires_s: float | None = None
+    expired: bool = False
+    user: str
+    user_enabled: bool
+    person: str = ""
+    bucket: str = ""
+    read_only: bool = False
+    policies: tuple[str, ...] | None = None
+    inline_policies: tuple[str, ...] | None = None
+    groups: tuple[str, ...] | None = None
+    restricted: bool = False
 
 
 class KeyScanFailure(Struct, frozen=True, kw_only=True):
@@ -727,6 +774,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     destinations: tuple[DestinationBacklog, ...] = ()
     problem: str = ""
     migrating: bool = False
+    is_standby: bool = False
     resync: ResyncProgress = field(default_factory=ResyncProgress)
 
 

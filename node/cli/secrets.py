@@ -11,30 +11,29 @@ from node.base.config.sources import get_os_environ, resolve_settings
 from node.base.errors import ConfigError
 from node.cli.terminal_output import print_line
 
-app = typer.Typer(help="Manage the cluster secret.", pretty_exceptions_enable=False)
 
-
-@app.command("separate")
 def separate_secret(
     folders: Annotated[
         list[str] | None,
         typer.Argument(
             metavar="[FOLDER]...",
             show_default=False,
-            help="All drives of a single node, which get the secret. Default: HOLDFAST_VOLUMES.",
+            help="All drives of a single node. The secret is stored on each. Default: HOLDFAST_VOLUMES.",
         ),
     ] = None,
     env_file: Annotated[
         Path | None,
         typer.Option(
-            help="Add the secret to this file of variables, which has the root password, instead of the "
-            "drives. A cluster needs this; run it on one node only."
+            help="For a cluster: add the secret to the file of variables that has the root password, such as "
+            "/etc/holdfast/holdfast.env. Do this on one node only."
         ),
     ] = None,
 ) -> None:
-    """Generate a cluster secret, to make encryption independent of the root password.
+    """Generate a cluster secret, so that you can change the root password safely.
 
-    Run it with the node's variables. The node may be running, and uses the secret from its next start. Safe to repeat.
+    Without a cluster secret, the root password encrypts users and keys. You need this command only if the node warns
+    "there is no cluster secret". Run it with the same HOLDFAST_ variables as the node. The node may be running, and
+    uses the secret from its next start. It is safe to repeat.
     """
     from node.app.launch import separation  # imported late, so that other commands start quickly
     from node.app.launch.minio_folders import place_drives_beside_minio
@@ -45,17 +44,22 @@ def separate_secret(
         is_new = separation.separate_in_env_file(env_file)
         steps: tuple[str, ...] = (
             f"Added the cluster secret to {env_file}. Back that file up. Then:",
-            "1. Copy its last two lines to every other node, and restart each node.",
-            "2. Wait until `holdfast status --check` passes: until then, users and keys need the last line.",
-            "3. Remove that line everywhere. Only then change the root password.",
+            "1. Copy its last two lines into the same file on every other node. Restart the nodes, one at a time.",
+            "2. Wait until `holdfast status --check` passes. Until then, the last line decrypts users and keys.",
+            "3. Remove the last line on every node. Only then change the root password.",
         )
     else:
         resolved = resolve_settings({}, get_os_environ(), folders=folders or ())
         is_new = separation.separate_on_drives(place_drives_beside_minio(resolved))
         steps = (
             "Stored the cluster secret in holdfast.env on each drive. Then:",
-            "1. Back that file up. Whoever has it and a drive can read the node's users and keys.",
+            "1. Back that file up. Keep it private: with it and a drive, anyone can read the users and keys.",
             "2. Restart the node, with this root password or a new one.",
         )
-    for line in steps if is_new else ("There already is a separate cluster secret.",):
+    for line in (
+        steps if is_new else ("There already is a separate cluster secret. Nothing was changed.",)
+    ):
         print_line(line)
+
+
+COMMANDS = {"separate": separate_secret}

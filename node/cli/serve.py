@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import re
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Annotated
@@ -21,30 +19,6 @@ from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 from node.runtime.system.shutdown import exit_process
 
-_GO_FLAG = re.compile(r"^-[a-z]{2}")
-_GLOBAL_FLAGS_WITH_VALUE = ("--certs-dir", "-S", "--config-dir", "-C")
-
-
-def register_commands(app: typer.Typer) -> None:
-    app.command("serve")(serve)
-    app.command("server")(serve_like_minio)
-
-
-def normalize_minio_command_line(words: Sequence[str]) -> list[str]:
-    """Rewrites MinIO's other spellings of `server`: after `minio` or global flags, and long flags with one hyphen.
-
-    Returns any other command line unchanged.
-    """
-    rest = [_GO_FLAG.sub(r"-\g<0>", word) for word in words]
-    if rest[:1] == ["minio"]:
-        del rest[0]
-    position = 0
-    while position < len(rest) and rest[position].startswith("-"):
-        position += 2 if rest[position] in _GLOBAL_FLAGS_WITH_VALUE else 1
-    if rest[position : position + 1] != ["server"]:
-        return list(words)
-    return ["server", *rest[:position], *rest[position + 1 :]]
-
 
 def serve(
     folders: Annotated[
@@ -52,32 +26,55 @@ def serve(
         typer.Argument(
             metavar="[FOLDER]...",
             show_default=False,
-            help="Drives of a single node, such as /data or /data/disk{1...4}. Missing folders are "
-            "created, and so are credentials if none are set.",
+            help="Folders that store the data, one on each drive, such as /data or /mnt/disk{1...4}. "
+            "Missing folders are created.",
         ),
     ] = None,
     volumes: Annotated[
         str | None,
-        typer.Option(help="Drives of all nodes, such as node{1...4}:9002/data/disk{1...4}."),
+        typer.Option(
+            help="In place of folders, for a cluster with a fixed list: the drives of all nodes, "
+            "such as node{1...4}:9002/data/disk{1...4}."
+        ),
     ] = None,
     node: Annotated[
-        str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
+        str | None,
+        typer.Option(help="In a cluster: the host:port at which other nodes reach this one."),
     ] = None,
     join: Annotated[
         str | None,
         typer.Option(
             metavar="TOKEN",
-            help="Join the cluster in which `holdfast node invite` printed this token, at the address --node "
-            "(default: this machine's IP address and the S3 port + 2). Ignored once the node has joined. Other "
-            "users of this machine can see arguments, but not HOLDFAST_JOIN.",
+            help="Join a cluster, with the token that `holdfast node invite` printed there. Other nodes reach "
+            "this one at --node (default: this machine's IP address and the S3 port + 2). Ignored once the node "
+            "has joined. To hide the token from other users of this machine, set HOLDFAST_JOIN instead.",
         ),
     ] = None,
-    s3_listen: Annotated[str | None, typer.Option(help="Listen address of the S3 API.")] = None,
-    console_listen: Annotated[
-        str | None, typer.Option(help="Listen address of the console.")
+    s3_listen: Annotated[
+        str | None,
+        typer.Option(metavar="HOST:PORT", help="Address of the S3 API. Default: 0.0.0.0:9000."),
     ] = None,
-    peer_listen: Annotated[str | None, typer.Option(help="Listen address for other nodes.")] = None,
-    parity: Annotated[str | None, typer.Option(help="Parity shards per stripe.")] = None,
+    console_listen: Annotated[
+        str | None,
+        typer.Option(
+            metavar="HOST:PORT",
+            help="Address of the web console. Default: with folders, the S3 port + 1.",
+        ),
+    ] = None,
+    peer_listen: Annotated[
+        str | None,
+        typer.Option(
+            metavar="HOST:PORT", help="Address for other nodes. Default: the port of --node."
+        ),
+    ] = None,
+    parity: Annotated[
+        str | None,
+        typer.Option(
+            metavar="N",
+            help="How many drives may fail without loss of data. Applies at the first start only; "
+            "`holdfast plan` shows the choices.",
+        ),
+    ] = None,
     durability: Annotated[
         str | None,
         typer.Option(
@@ -85,14 +82,30 @@ def serve(
         ),
     ] = None,
     workers: Annotated[
-        str | None, typer.Option(help="Number of processes that serve clients.")
+        str | None,
+        typer.Option(help="Number of processes that serve clients. Default: as the load needs."),
     ] = None,
-    log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
-    config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
+    log_level: Annotated[
+        str | None, typer.Option(help="debug, info (default), warning or error.")
+    ] = None,
+    config: Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE",
+            help='TOML file of settings, with lines such as tls_certificate = "/etc/cert.pem".',
+        ),
+    ] = None,
     # For the image's default command. A plain FOLDER there would override HOLDFAST_VOLUMES.
     default_folder: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
-    """Run one node. Flags override HOLDFAST_ environment variables, which override the configuration file."""
+    """Start a node that stores objects in the given folders. It runs until you press Ctrl-C.
+
+    The first start generates root credentials and prints them, unless HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD
+    are set. With two or more drives, objects survive the failure of a drive.
+
+    Keep other settings, such as HTTPS and alerts, in a file for --config. `holdfast config` lists them all. Flags
+    override HOLDFAST_ environment variables, which override that file.
+    """
     flags = {
         "volumes": volumes,
         "node": node,
@@ -143,7 +156,7 @@ def serve_like_minio(
     compat: Annotated[bool, typer.Option("--compat/--no-compat", hidden=True)] = True,
     config_dir: Annotated[str | None, typer.Option("--config-dir", "-C", hidden=True)] = None,
 ) -> None:
-    """Run one node with MinIO's command line, MINIO_ variables and behaviour."""
+    """Start a node in place of `minio server`, with MinIO's arguments, MINIO_ variables and behaviour."""
     if config_dir and not certs_dir:
         certs_dir = f"{config_dir}/certs"
     arguments = MinioArguments(

@@ -170,4 +170,4 @@ def test_documented_steps_restore_a_lost_cluster():
         new.kill(2)
         until("the loss of the write quorum", lambda: not new.ready(1))
         run_commands(new, CREATE)
-        assert "buckets 6" in new.command(*RESTORE[0][1:], "--dry-run")
+        assert "6 buckets" in new.command(*RESTORE[0][1:], "--dry-run")

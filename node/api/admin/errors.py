@@ -6,11 +6,15 @@ share a status.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from iam import errors as iam
 from node.base import errors
 
+_MAX_PROBLEMS_SHOWN = 5
 _STATUS = {
     "AccessDenied": 403,
     "InvalidAccessKeyId": 403,
@@ -140,6 +144,27 @@ def translate_error(error: BaseException) -> HttpErrorDetails | None:
     if isinstance(error, iam.MalformedPolicy):
         return HttpErrorDetails(400, "MalformedPolicy", str(error))
     return None
+
+
+def describe_invalid_input(problems: Sequence[Mapping[str, Any]]) -> str:
+    """Words Pydantic's errors for a person. A validator's own sentence needs no prefix."""
+    texts = []
+    for problem in problems[:_MAX_PROBLEMS_SHOWN]:
+        field = (
+            ".".join(part for part in problem["loc"][1:] if isinstance(part, str)) or "the request"
+        )
+        message = problem["msg"]
+        if problem["type"] == "value_error":
+            texts.append(message.removeprefix("Value error, "))
+        elif problem["type"] == "missing":
+            texts.append(f"{field} is missing")
+        elif should := re.fullmatch(r"\w+ (should .*)", message):
+            texts.append(f"{field} {should[1]}")
+        else:
+            texts.append(f"{field} is not valid: {message}")
+    if len(problems) > len(texts):
+        texts.append(f"and {len(problems) - len(texts)} more")
+    return "; ".join(texts)
 
 
 def _status_for_code(code: str) -> int:

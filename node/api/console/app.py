@@ -17,7 +17,12 @@ from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
 from node.api.admin.access_control import AccessControl
-from node.api.admin.errors import HttpErrorDetails, NotLoggedIn, translate_error
+from node.api.admin.errors import (
+    HttpErrorDetails,
+    NotLoggedIn,
+    describe_invalid_input,
+    translate_error,
+)
 from node.api.admin.gated_changes import confirm_before_response
 from node.api.admin.interfaces import BucketAdmin, ClusterAdmin, IdentityAccess, MigrationControl
 from node.api.admin.revoked_sessions import RevokedSessions
@@ -165,12 +170,7 @@ def _add_error_handlers(app: FastAPI, pages: PageRenderer) -> None:
 
     async def handle_invalid(request: Request, error: Exception) -> Response:
         assert isinstance(error, RequestValidationError)
-        problems = "; ".join(
-            f"{'.'.join(str(part) for part in each['loc'])}: {each['msg']}"
-            for each in error.errors()[:5]
-        )
-        if len(error.errors()) > 5:
-            problems += f"; and {len(error.errors()) - 5} more"
+        problems = describe_invalid_input(error.errors())
         return respond(
             request, HttpErrorDetails(status=400, code="InvalidRequest", message=problems)
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Protocol
 
 from fastapi import FastAPI, Request, Response
@@ -17,6 +18,7 @@ from starlette.routing import Route
 from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
 from node.api.s3.authorization.authorizer import S3Authorizer
+from node.api.s3.console_redirect import find_console_url
 from node.api.s3.link_route import RAW_PATH, is_link_request
 from node.api.s3.local_client import LocalS3Client
 from node.api.s3.metrics_paths import BUCKET_PREFIX, METRICS_PATHS, select_bucket_series
@@ -227,6 +229,7 @@ def create_app(
         lifecycle_day_s=settings.lifecycle_day_s,
         host_id=make_host_id(settings.node),
         trusted_proxies=settings.trusted_proxies,
+        find_console_url=partial(find_console_url, settings),
     )
     router = Router((*OPERATIONS, *PAGES, *CONTROL), settings.domains, website_domain)
     request_bytes = request_bytes or split_memory_limit(settings.memory_limit_bytes).request_bytes

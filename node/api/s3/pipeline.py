@@ -183,7 +183,13 @@ class S3Pipeline:
                     request_id=request.request_id,
                     exc_info=error,
                 )
-            await self._send_error(scope, request, responder, fault)
+            is_refused_root = name == "ListBuckets" and fault.code == "AccessDenied"
+            if is_refused_root and (console := services.find_console_url(request)):
+                fault = None
+                headers = [(b"Location", console.encode()), (b"Cache-Control", b"no-store")]
+                await responder.send_response(307, headers, b"")
+            else:
+                await self._send_error(scope, request, responder, fault)
         finally:
             self._record_logs_and_metrics(request, responder, name, fault, began)
 

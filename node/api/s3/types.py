@@ -95,6 +95,7 @@ class S3Services:
     lifecycle_day_s: float
     host_id: str
     trusted_proxies: tuple[str, ...]
+    find_console_url: Callable[[Request], str] = lambda _: ""  # for a browser at the root
 
     @cached_property
     def store(self) -> ObjectStore:

@@ -119,6 +119,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         *settings.warnings,
         *_write_drive_files(files, folders),
         *stored_secrets.list_secret_warnings(resolved, settings, stored, folders),
+        *stored_secrets.list_ignored_settings(resolved, folders),
         *mount_checks.list_file_system_warnings(folders),
     )
     if start.is_single:

@@ -38,6 +38,7 @@ _INHERITED_LINE = re.compile(r"^# inherited (\{.*\})\s*$", re.MULTILINE)
 _ADVICE = "# Do not edit: another cluster secret here makes users and keys unreadable. See docs/operate/secrets.md.\n"
 _HEADER = (
     "# The secrets of this node. Back them up: its users and keys cannot be read without them.\n"
+    "# Settings have no effect here. Put them in the environment, or in a file for `holdfast serve --config`.\n"
 )
 
 

@@ -17,13 +17,15 @@ from node.app.launch.identity_keys import list_identity_kek_ids
 from node.app.launch.secrets_file import (
     INHERITED,
     PASSWORD_KEK,
+    STORED_AS_VARIABLES,
     CopyState,
     SecretsCopy,
     decode_inherited,
 )
 from node.base.config.declarations import BY_NAME
+from node.base.config.env_files import parse_env_text
 from node.base.config.minio_names import MINIO_DEFAULT
-from node.base.config.options import Secret
+from node.base.config.options import PREFIX, Secret
 from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.errors import ConfigError
@@ -178,6 +180,26 @@ def list_secret_warnings(
         return [
             "the root password was changed: any node on which it is not set still accepts the old one"
         ]
+    return []
+
+
+def list_ignored_settings(resolved: ResolvedSettings, folders: Sequence[Folder]) -> list[str]:
+    """Warns of variables that were added to a drive's file, unless the node also has them, as when that is sourced."""
+    used = {
+        variable
+        for name, value in resolved.values.items()
+        if name in STORED_AS_VARIABLES or value.origin != "default"
+        for variable in (value.option.env_variable, f"{value.option.env_variable}_FILE")
+    }
+    for copy in (copy for folder in folders for copy in folder.secrets):
+        if names := sorted(
+            n for n in parse_env_text(copy.text).keys() - used if n.startswith(PREFIX)
+        ):
+            return [
+                f"{copy.path} is only for the node's secrets, so these settings in it have no effect: "
+                f"{', '.join(names)}. Set them in the node's environment, or in a TOML file for `holdfast serve "
+                "--config FILE`, and restart the node"
+            ]
     return []
 
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import difflib
 import os
+import re
 import tomllib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -271,8 +272,30 @@ def _report_minio_and_rustfs_variables(
             warnings.append(f"{theirs} is not read by Holdfast: the setting is called {name}")
 
 
-def _suggest_closest_name(name: str, known: Iterable[str]) -> str:
-    return f"did you mean {difflib.get_close_matches(name, known, n=1, cutoff=0.0)[0]}?"
+def _suggest_closest_name(name: str, known: Collection[str]) -> str:
+    """Prefers a name with the same words, even abbreviated, to one with similar letters."""
+
+    def split(text: str) -> list[str]:
+        return re.split("[_-]", text.upper().removeprefix(PREFIX))
+
+    def rank(candidate: str) -> tuple[bool, float]:
+        theirs = split(candidate)
+        has_every_word = all(any(_is_same_word(word, each) for each in theirs) for word in words)
+        return has_every_word, difflib.SequenceMatcher(
+            None, "_".join(words), "_".join(theirs)
+        ).ratio()
+
+    words = split(name)
+    # Only secrets have a variable for their file, but other paths are often given that ending.
+    if words[-1] in ("FILE", "PATH") and not any(rank(each)[0] for each in known):
+        words.pop()
+    return f"did you mean {max(sorted(known), key=rank)}?"
+
+
+def _is_same_word(given: str, known: str) -> bool:
+    """Accepts a plural, and abbreviations such as CERT and CRT for CERTIFICATE."""
+    is_abbreviation = len(given) > 1 and re.match(".*".join(map(re.escape, given)), known)
+    return bool(is_abbreviation) or given in (known, f"{known}S")
 
 
 def _read_config_file(path: Path, problems: list[str], warnings: list[str]) -> dict[str, str]:

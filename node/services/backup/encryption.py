@@ -9,6 +9,7 @@ damage from a wrong passphrase. `cluster` is the SHA-256 of the cluster's id.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import unicodedata
 from collections.abc import Callable
@@ -58,10 +59,15 @@ def decrypt_file(data: bytes, get_passphrase: Callable[[], str]) -> Backup:
     if _digest(body) != data[-_DIGEST_BYTES:]:
         raise InvalidBackup("it is damaged or truncated; use another copy")
     _check_format(body[len(MAGIC) : FILE_HEADER_BYTES], "this command")
-    try:
-        return _decrypt(body, FILE_HEADER_BYTES, _derive_file_key, get_passphrase())
-    except InvalidTag:
-        raise InvalidBackup("the passphrase is wrong") from None
+    given = get_passphrase()
+    # White space around a passphrase is part of it, but invisible, and a paste easily adds or drops it.
+    bare = given.replace("\ufeff", "").strip()
+    for passphrase in dict.fromkeys((given, bare, f"{bare} ")):
+        with contextlib.suppress(InvalidTag):
+            return _decrypt(body, FILE_HEADER_BYTES, _derive_file_key, passphrase)
+    raise InvalidBackup(
+        "the passphrase is wrong. If it began or ended with spaces when the backup was made, include them"
+    )
 
 
 def encrypt_page(page: Backup, root_password: str, random: RandomBytes) -> bytes:

@@ -77,6 +77,11 @@ def test_the_file_may_be_named_by_the_environment_and_hold_lists(tmp_path: Path)
     ("text", "message"),
     [
         ('regoin = "x"', "'regoin' is unknown: did you mean region?"),
+        ('tls_cert = "x"', "did you mean tls_certificate?"),
+        ('tls-crt-file = "x"', "did you mean tls_certificate?"),
+        ('HOLDFAST_TLS_KEY = "x"', "did you mean tls_key?"),
+        ('password = "x"', "did you mean root_password?"),
+        ('alert_url = "x"', "did you mean alert_urls?"),
         ("parity = true", "parity must be a string"),
         ("region = ", "cannot be read"),
     ],
