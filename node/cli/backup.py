@@ -23,7 +23,7 @@ from node.cli.backup_files import (
     write_backup_file,
 )
 from node.cli.client import RequestFailed
-from node.cli.terminal_output import make_plain_console, print_line
+from node.cli.terminal_output import make_progress_console, print_line
 from node.services.backup import encryption
 from node.services.backup.contents import Backup, InvalidBackup, check_restorable
 from node.services.backup.plan import (
@@ -143,7 +143,7 @@ def _fetch_pages(api: AdminApi, what: str) -> Iterator[Backup]:
 
 def _send_pages(api: AdminApi, plan: RestorePlan) -> None:
     password, pages = api.config.password.value, list(plan.iter_pages())
-    with make_plain_console(err=True).status("", spinner="line") as line:
+    with make_progress_console().status("", spinner="line") as line:
         for done, page in enumerate(pages):
             line.update(f"restoring: {done / len(pages):.0%}")
             data = encryption.encrypt_page(page, password, os.urandom)

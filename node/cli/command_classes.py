@@ -19,15 +19,12 @@ _UsageError: Any = typer.BadParameter.__base__  # Typer does not export it
 
 
 class HoldfastCommand(TyperCommand):
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        for parameter in self.params:
-            _skip_needless_conversion(parameter)
-
     def get_help(self, ctx: Any) -> str:
         return _format_help(ctx)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        for parameter in self.get_params(ctx):
+            _skip_needless_conversion(parameter)
         with _explain_errors(ctx):
             return super().parse_args(ctx, args)
 
@@ -41,11 +38,6 @@ class HoldfastCommand(TyperCommand):
 
 
 class HoldfastGroup(TyperGroup):
-    def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
-        for parameter in self.params:
-            _skip_needless_conversion(parameter)
-
     def get_help(self, ctx: Any) -> str:
         return _format_help(ctx)
 
@@ -53,6 +45,8 @@ class HoldfastGroup(TyperGroup):
         if not args and not self.invoke_without_command:
             print_document(self.get_help(ctx) + "\n")
             raise typer.Exit(EXIT_USAGE)
+        for parameter in self.get_params(ctx):
+            _skip_needless_conversion(parameter)
         with _explain_errors(ctx):
             return super().parse_args(ctx, args)
 
@@ -73,15 +67,16 @@ class HoldfastGroup(TyperGroup):
 def _skip_needless_conversion(parameter: Any) -> None:
     """Passes on plain text and absent values. Typer would import Pydantic for them, which doubles the CPU time."""
     described = getattr(parameter, "type_descriptor", None)  # older versions do without Pydantic
-    if described is None or parameter.callback or parameter.multiple or parameter.nargs != 1:
+    if described is None or parameter.multiple or parameter.nargs != 1:
         return
     is_text = described.annotation is str and described.parameter_info.parser is None
-    convert = parameter.process_value
 
     def process_value(context: Any, value: Any) -> Any:
         is_absent = value is None and not parameter.required
         is_plain = is_text and isinstance(value, str) and value.isascii()
-        return value if is_absent or is_plain else convert(context, value)
+        if not (is_absent or is_plain):
+            return type(parameter).process_value(parameter, context, value)
+        return parameter.callback(context, parameter, value) if parameter.callback else value
 
     parameter.process_value = process_value
 

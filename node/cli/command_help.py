@@ -15,6 +15,7 @@ Command = Any
 Context = Any
 Parameter = Any
 
+_USAGE = "Usage: "
 _WIDEST_NAME = 24
 _GROUP_EXAMPLES = 5
 # An option without a metavar calls its value by the last word of its name, except for these words.
@@ -24,6 +25,7 @@ _VALUE_NAMES = {
     **dict.fromkeys(("dir", "out"), "FOLDER"),
     "config": "FILE",
     "durability": "MODE",
+    "expires": "TIME",
     "into": "BUCKET",
     "listen": "ADDRESS",
     "quota": "SIZE",
@@ -33,7 +35,8 @@ _VALUE_NAMES = {
 
 def format_help(context: Context) -> str:
     command, path = context.command, get_command_path(context)
-    blocks = [[f"Usage: {format_usage(path, command)}"]]
+    first, *rest = wrap_text(format_usage(path, command), " " * len(_USAGE))
+    blocks = [[_USAGE + first.lstrip(), *rest]]
     if path in OLDER_SPELLINGS:
         blocks += [wrap_text(f"This is an older spelling of `holdfast {OLDER_SPELLINGS[path]}`.")]
     blocks += [wrap_text(paragraph) for paragraph in (command.help or "").split("\n\n")]

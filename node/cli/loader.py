@@ -34,12 +34,7 @@ def build_app(entries: Iterable[Entry]) -> typer.Typer:
     for entry in entries:
         module, _, name = entry.source.partition(":")
         source = getattr(import_module(f"node.cli.{module}"), name or "COMMANDS")
-        if "build_" in name or isinstance(source, typer.Typer):
-            group = source() if "build_" in name else source
-            for each in group.registered_commands:
-                each.cls = HoldfastCommand
-            app.add_typer(group, name=entry.name, cls=HoldfastGroup)
-        elif isinstance(source, dict):
+        if isinstance(source, dict):
             app.add_typer(_build_group(entry, source), name=entry.name)
         else:
             app.command(entry.name, cls=HoldfastCommand)(_prepare(source))

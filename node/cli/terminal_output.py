@@ -93,8 +93,8 @@ class Console:
         print("".join(f"{line}\n" for line in lines), end="", flush=True)
 
 
-def make_plain_console(*, err: bool = False) -> Any:
-    return make_progress_console() if err else Console()
+def make_plain_console() -> Console:
+    return Console()
 
 
 def make_text(text: str, style: str = "") -> Text:

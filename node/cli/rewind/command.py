@@ -64,12 +64,13 @@ def rewind_bucket(
     if is_duration(to):  # it means another moment in each run
         moment = moment.replace(microsecond=0)
         repeat += f" with --to {moment:%Y-%m-%dT%H:%M:%SZ}"
-        print_line(
-            f"{to} ago was {moment:%Y-%m-%d %H:%M:%S} UTC. For the same moment later, {repeat}.",
-            err=True,
-        )
     with BucketSession(api.config, bucket) as session:
         rewinder = Rewinder(session, prefix, moment, dry_run=dry_run, force=force)
+        if is_duration(to):
+            print_line(
+                f"{to} ago was {moment:%Y-%m-%d %H:%M:%S} UTC. For the same moment later, {repeat}.",
+                err=True,
+            )
         try:
             rewinder.run()
         except KeyboardInterrupt:
