@@ -25,7 +25,6 @@ _VALUE_NAMES = {
     **dict.fromkeys(("dir", "out"), "FOLDER"),
     "config": "FILE",
     "durability": "MODE",
-    "expires": "TIME",
     "into": "BUCKET",
     "listen": "ADDRESS",
     "quota": "SIZE",
