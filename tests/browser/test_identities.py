@@ -21,8 +21,9 @@ ALLOW = {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::hers", 
 
 def test_a_user_gets_a_key_a_policy_and_a_group(console: Page, visit: Visit, iam: Any) -> None:
     console.goto("/groups")
+    console.get_by_role("button", name="Create group").click()
     console.get_by_label("Group name").fill("painters")
-    console.get_by_role("button", name="Create").click()
+    console.get_by_role("button", name="Create", exact=True).click()
     expect(console.get_by_role("link", name="painters")).to_be_visible()
     console.get_by_role("link", name="Users", exact=True).click()
     console.get_by_role("button", name="Create user").click()
@@ -64,8 +65,8 @@ def test_a_user_gets_a_key_a_policy_and_a_group(console: Page, visit: Visit, iam
 
 def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any) -> None:
     console.goto("/policies")
-    console.get_by_role("link", name="Create policy").click()
-    console.get_by_label("Name").fill("downloads")
+    console.get_by_role("button", name="Create policy").click()
+    console.get_by_label("Name", exact=True).fill("downloads")
     document = console.get_by_label("Policy document")
     text = '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObjekt", "Resource": "*"}]}'
     document.fill(text)
@@ -81,8 +82,8 @@ def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any
     console.get_by_role("button", name="Run simulation").click()
     expect(console.get_by_text("Allowed", exact=True)).to_be_visible()
     check_access(console)
-    console.get_by_role("button", name="Save").click()
-    console.wait_for_url("**/policies")
+    console.get_by_role("button", name="Create", exact=True).click()
+    expect(console.get_by_role("link", name="downloads")).to_be_visible()
     arn = "arn:aws:iam::000000000000:policy/downloads"
     version = iam.get_policy_version(PolicyArn=arn, VersionId="v1")["PolicyVersion"]
     assert json.loads(json.dumps(version["Document"]))["Statement"][0]["Action"] == "s3:GetObject"
@@ -125,10 +126,10 @@ def test_a_name_that_exists_is_refused(console: Page, iam: Any) -> None:
         ]
 
     before = state()
-    for path in ("/policies/edit", "/users", "/groups", "/roles", "/accounts"):
+    for path in ("/policies/edit", "/policies", "/users", "/groups", "/roles", "/accounts"):
         console.goto(path)
-        if path == "/users":
-            console.get_by_role("button", name="Create user").click()
+        if path != "/policies/edit":
+            console.get_by_role("button", name="Create").click()
         console.locator("input[name=name]").fill("taken")
         console.locator("input[name=name]").press("Enter")
         expect(console.get_by_role("alert")).to_contain_text("Exists")

@@ -117,8 +117,9 @@ def test_a_key_is_copied_without_the_clipboard_api(console: Page, iam: Any) -> N
 
 def test_a_new_account_shows_its_key(console: Page, world: DevCluster) -> None:
     console.goto("/accounts")
-    console.get_by_label("Account name").fill("tenant")
     console.get_by_role("button", name="Create account").click()
+    console.get_by_label("Account name").fill("tenant")
+    console.get_by_role("button", name="Create", exact=True).click()
     shown = console.get_by_role("dialog", name="Account created")
     keys = [shown.get_by_label(f"{n} key", exact=True).input_value() for n in ("Access", "Secret")]
     assert aws_client("s3", world.s3_url(1), keys).list_buckets()["Buckets"] == []

@@ -207,7 +207,7 @@ def test_an_openid_user_logs_in_and_manages_a_key(site: Site, proxy: str, page: 
     page.get_by_role("button", name="Sign in").click()
     expect(page).to_have_url(f"{url}/buckets")
     expect(page.locator("#menu")).to_contain_text(f"{proxy}@example.com")
-    page.get_by_role("link", name="Access keys").click()
+    page.get_by_role("link", name="My access keys").click()
     page.get_by_role("button", name="Create access key").click()
     page.get_by_role("dialog").get_by_role("button", name="Create").click()
     shown = page.get_by_role("dialog", name="Access key created")
@@ -217,10 +217,10 @@ def test_an_openid_user_logs_in_and_manages_a_key(site: Site, proxy: str, page: 
     shown.get_by_role("button", name="Done").click()
     s3 = site.node.client("s3", keys)
     s3.create_bucket(Bucket=f"own-{proxy}")
-    expect(page.get_by_role("button", name=f"Deactivate {keys[0]}")).to_be_visible()
+    expect(page.get_by_role("button", name=f"Disable {keys[0]}")).to_be_visible()
     check_access(page)
-    page.get_by_role("button", name=f"Deactivate {keys[0]}").click()
-    expect(page.get_by_text("Inactive")).to_be_visible()
+    page.get_by_role("button", name=f"Disable {keys[0]}").click()
+    expect(page.get_by_text("Disabled")).to_be_visible()
     with pytest.raises(s3.exceptions.ClientError, match="InvalidAccessKeyId"):
         s3.list_buckets()
     assert page.goto(f"{url}/users").status == 403

@@ -173,5 +173,6 @@ def test_wheel_built_from_the_source_distribution_is_complete(tmp_path: Path) ->
         assert wheel.read("node/cli/static/alerts.yml") == (ROOT / "alerts.yml").read_bytes()
         names = set(wheel.namelist())
     assert {str(path.relative_to(source)) for path in source.glob("node/**/*.py")} <= names
-    pages = {f"node/api/admin/{path.relative_to(source)}" for path in source.glob("docs/**/*.md")}
+    manual = (*source.glob("docs/**/*.md"), *source.glob("docs/images/*"))
+    pages = {f"node/api/admin/{path.relative_to(source)}" for path in manual}
     assert pages and pages <= names

@@ -1,4 +1,4 @@
-"""Summarizes the cluster status for the Health page: overall state, fault tolerance and notes.
+"""Summarizes the cluster status for the Health page: the overall state, and the answers to an owner's questions.
 
 The summary is a pure function of the status, so that it is independent of the page layout.
 """
@@ -8,16 +8,30 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from node.api.admin.models import ClusterStatus, ErasureSet
+from node.api.admin.models import ClusterStatus, Problem
 from node.base.model.quantities import format_count, format_size
+from node.base.model.redundancy import describe_current_redundancy
+from node.base.model.store_summary import describe_alert_targets, describe_fill
 
 STALE_S = 10.0  # older status reports are shown with their age
+NEARLY_FULL = 0.85  # of a drive
+_DELIVERY_FAILS = "AlertTargetFailing"
 
 
 class Severity(StrEnum):
     GOOD = "good"
     DEGRADED = "degraded"
     BAD = "bad"
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A few words, and the sentences that explain them. Commands and settings in `details` are in backticks."""
+
+    level: Severity
+    short: str
+    details: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +44,9 @@ class HealthSummary:
 
     level: Severity
     headline: str
-    tolerance: str
+    safety: Answer
+    space: Answer
+    notification: Answer
     notes: tuple[str, ...]
     scan_outdated: bool
 
@@ -50,15 +66,19 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         level, headline = Severity.DEGRADED, f"Degraded: {served} are available"
     elif _list_evicted(status):
         level, headline = Severity.GOOD, "Healthy: redundancy is restored"
+    elif len(status.nodes) == 1:
+        online = "the drive is" if len(status.nodes[0].drives) == 1 else "all drives are"
+        level, headline = Severity.GOOD, f"Healthy: {online} online"
     else:
         level, headline = Severity.GOOD, "Healthy: all nodes and drives are online"
     return HealthSummary(
         level=level,
         headline=headline,
-        tolerance=_describe_cluster_fault_tolerance(status.sets),
+        safety=_answer_safety(status),
+        space=_answer_space(status),
+        notification=answer_notification(status),
         notes=(
             *_list_layout_notes(status),
-            *_list_disk_notes(status),
             *_list_load_notes(status),
             *_list_upgrade_notes(status),
         ),
@@ -66,21 +86,102 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
     )
 
 
+def _answer_safety(status: ClusterStatus) -> Answer:
+    """Is good only if current reports of all nodes show redundancy and no problem."""
+    sets = status.sets
+    problems = tuple(each for each in status.problems if each.code != _DELIVERY_FAILS)
+    details = [describe_current_redundancy(sets, nodes=len(status.nodes))]
+    if unreported := _list_unreported_nodes(status):
+        details.append(f"There is no current report from {', '.join(unreported)}.")
+    tolerance = min((each.read_tolerance for each in sets), default=0)
+    if status.unreadable:
+        level, short = Severity.BAD, "No: some objects cannot be read"
+        details = []  # the redundancy of the others would read as a promise
+    elif tolerance < 0:
+        level, short = Severity.BAD, "Not available: too many drives are missing"
+    elif not sets or not status.ready:
+        level, short, details = Severity.BAD, "Not known", ["This node is not ready to check."]
+    elif tolerance == 0:
+        level, short = Severity.DEGRADED, "Not if a drive fails"
+    elif any(each.shares_disk for each in sets):
+        level, short = Severity.DEGRADED, "Not if a shared device fails"
+    elif any(each.needs_action for each in problems):
+        level, short = Severity.DEGRADED, "It needs your attention"
+    elif any(each.severity != "info" or each.code == "RedundancyReduced" for each in problems):
+        level, short = Severity.DEGRADED, "Less protected than usual"
+    elif unreported:
+        level, short = Severity.DEGRADED, "Not known"
+    else:
+        level, short = Severity.GOOD, "Protected against a drive failure"
+    return Answer(level, short, tuple(details), problems)
+
+
+def _list_unreported_nodes(status: ClusterStatus) -> list[str]:
+    """Leaves out offline nodes, whose drives already count as missing."""
+    return [
+        node.name
+        for node in status.nodes
+        if not node.this
+        and node.state != "dead"
+        and (node.state != "up" or node.facts_age_s is None or node.facts_age_s > STALE_S)
+    ]
+
+
+def _answer_space(status: ClusterStatus) -> Answer:
+    capacity, usage = status.capacity, status.holds
+    if capacity is None or not status.ready:
+        return Answer(Severity.DEGRADED, "Not known", ("Too few drives have reported.",))
+    fill = describe_fill(usage.size_bytes if usage else None, capacity.free_bytes)
+    short, _, sizes = fill.partition(": ")
+    details = [sizes] if sizes else []
+    fills = [
+        1 - drive.free_bytes / drive.total_bytes
+        for node in status.nodes
+        for drive in node.drives
+        if drive.total_bytes and drive.free_bytes is not None and node.state != "dead"
+    ]
+    if fullest := max(fills, default=0.0):
+        drive = "The fullest drive" if fills[1:] else "The drive"
+        details.append(f"{drive} is {fullest:.0%} full, including any other files on it.")
+    if format_size(capacity.protected_free_bytes) != format_size(capacity.free_bytes):
+        details.append(
+            f"{format_size(capacity.protected_free_bytes)} more fit with full redundancy."
+        )
+    if capacity.reclaimable_bytes > capacity.free_bytes / 100:
+        size = format_size(capacity.reclaimable_bytes)
+        details.append(f"{size} more will fit once deleted and moved data is freed.")
+    if capacity.full:
+        return Answer(Severity.BAD, "Full", ("Uploads are rejected.", *details))
+    level = Severity.DEGRADED if fullest >= NEARLY_FULL else Severity.GOOD
+    return Answer(level, short[:1].upper() + short[1:], tuple(details))
+
+
+def answer_notification(status: ClusterStatus) -> Answer:
+    targets = status.alert_targets
+    failures = tuple(each for each in status.problems if each.code == _DELIVERY_FAILS)
+    if failures:
+        return Answer(Severity.BAD, "Alerts cannot be delivered", (), failures)
+    if targets is None:
+        return Answer(
+            Severity.DEGRADED, "Not known", ("A node is starting, or runs an older version.",)
+        )
+    if not targets:
+        how = "To get alerts by e-mail, chat or webhook, set `HOLDFAST_ALERT_URLS` and restart."
+        return Answer(Severity.DEGRADED, "No one is notified", (how,))
+    short = f"Alerts go to {format_count(len(targets), 'target')}"
+    check = "To check that, run `holdfast alerts test`."
+    return Answer(Severity.GOOD, short, (describe_alert_targets(targets), check))
+
+
 def _list_layout_notes(status: ClusterStatus) -> list[str]:
     if (layout := status.layout) is None:
         return []
     change = [f"The layout is changing: {'; '.join(layout.pending)}"] if layout.pending else []
-    return [f"{line}.".replace("`", "") for line in (*change, *layout.notes, *layout.advice)]
+    return [*change, *layout.notes]
 
 
 def _list_evicted(status: ClusterStatus) -> tuple[str, ...]:
     return status.layout.evicted if status.layout else ()
-
-
-def _list_disk_notes(status: ClusterStatus) -> list[str]:
-    if any(each.shares_disk for each in status.sets):
-        return ["Several drives are on the same disk. If it fails, they all fail."]
-    return []
 
 
 def _list_load_notes(status: ClusterStatus) -> list[str]:
@@ -101,7 +202,7 @@ def _list_upgrade_notes(status: ClusterStatus) -> list[str]:
         blocked = f" It would be refused now: {', '.join(blockers)}."
         return [
             "The upgrade is not finalized. When you no longer need a downgrade, run "
-            f"holdfast upgrade finalize.{blocked if blockers else ''}"
+            f"`holdfast upgrade finalize`.{blocked if blockers else ''}"
         ]
     if upgrade.unconverted_bytes:
         return [
@@ -117,26 +218,3 @@ def _is_redundancy_scan_outdated(status: ClusterStatus) -> bool:
         return False
     short = any(each.online - each.rebuilding < each.n for each in status.sets)
     return short or bool(repair.queue or repair.fills)
-
-
-def _describe_cluster_fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
-    if not sets:
-        return "erasure set status is not available yet"
-    if any(each.k == each.n == each.online for each in sets):
-        return "there is no parity, so a failed drive loses data"
-    reads = _format_tolerated_failures([(s.read_tolerance, s.drives_per_node) for s in sets])
-    writes = _format_tolerated_failures([(s.write_tolerance, s.drives_per_node) for s in sets])
-    return f"reads {reads}; writes {writes}"
-
-
-def _format_tolerated_failures(sets: list[tuple[int, int]]) -> str:
-    """Takes each set's tolerance, and the most drives that it has on one node."""
-    drives = min(tolerance for tolerance, _ in sets)
-    if drives < 0:
-        return f"need {format_count(-drives, 'more drive')}"
-    if drives == 0:
-        return "tolerate no further failure"
-    nodes = min(tolerance // max(per_node, 1) for tolerance, per_node in sets)
-    if nodes in (0, drives):
-        return f"tolerate {format_count(drives, 'drive failure')}"
-    return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"

@@ -63,6 +63,9 @@ class AuthorizedDirectory:
         if not _is_action_allowed(replace(self._call, directory=directory), action, given):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
+    def get_identity_arn(self, kind: str, name: str) -> str:
+        return _identity_arn(self.directory, kind, name)
+
     def new_access_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
         return self._call.identity.directory_writer.new_access_key(access_key, secret)
@@ -106,9 +109,9 @@ class LocalIamClient:
         self._clock = clock
         self._trusted_proxies = trusted_proxies
 
-    def is_allowed(self, scope: Scope, caller: Caller, action: str) -> bool:
-        """Returns whether the caller may perform a cluster-wide action. Does no I/O: root needs no directory."""
-        return self._identity().is_allowed(caller, action, "*", self._condition_keys(scope))
+    def is_allowed(self, scope: Scope, caller: Caller, action: str, resource: str = "*") -> bool:
+        """Returns whether the caller may perform an action. Does no I/O: root needs no directory."""
+        return self._identity().is_allowed(caller, action, resource, self._condition_keys(scope))
 
     def list_own_policies(self, caller: Caller) -> list[str]:
         """Returns the documents of the caller's identity policies, which MinIO shows without a permission."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from fastapi import Request
 from fastapi.responses import Response
@@ -12,10 +13,13 @@ from starlette.concurrency import run_in_threadpool
 from node.api.admin import models, runbooks
 from node.api.admin.routes.router import get_cluster_status, list_active_alerts
 from node.api.admin.services import RouteServices, get_request_deadline
-from node.api.console import health_summary
+from node.api.console import health_summary, layout_advice
+from node.api.console.offered_actions import find_offered
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter, format_utc_time
+from node.base import limits
 from node.base.errors import ClientError, CodedError, HoldfastError
 from node.base.model.replication import REPLICATION
+from node.base.model.single_node import SINGLE_NODE, omit_single_node
 
 NAVIGATION = (
     MenuEntry(group="Cluster", title="Health", path="/cluster", icon="cluster", action="admin:GetCluster"),
@@ -80,7 +84,16 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def uploads(request: Request, after: str = "") -> Response:
         requester = await access.make_permission_dependency("ListUploads")(request)
         found = await services.view.list_uploads(after, deadline=get_request_deadline(request))
-        return pages.render(request, "uploads.html", requester, found=found, after=after)
+        abortable = {
+            each.upload_id
+            for each in found.uploads
+            if await find_offered(
+                request, services, requester, ["AbortMultipartUpload"], each.bucket, each.key
+            )
+        }
+        return pages.render(
+            request, "uploads.html", requester, found=found, after=after, abortable=abortable
+        )
 
     @router.page_route("/load")
     async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
@@ -97,7 +110,13 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             request
         )
         nodes = services.view.cluster_status().nodes
-        return pages.render(request, "logs.html", requester, nodes=nodes, requests=requests)
+        has_tabs = all(
+            access.is_allowed(request, requester, each)
+            for each in ("admin:GetLogs", "admin:GetTrace")
+        )
+        return pages.render(
+            request, "logs.html", requester, nodes=nodes, requests=requests, has_tabs=has_tabs
+        )
 
 
 def _add_auto_refresh_page(
@@ -110,7 +129,8 @@ def _add_auto_refresh_page(
 ) -> None:
     """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
 
-    Both require the admin action `action`. Their templates can test other admin actions with `may`.
+    Both require the admin action `action`. Their templates can test other admin actions with `may`, and print the
+    names of nodes and drives with `plain`.
     """
 
     async def render(request: Request, template: str) -> Response:
@@ -120,7 +140,14 @@ def _add_auto_refresh_page(
             return pages.access.is_allowed(request, requester, f"admin:{other}")
 
         values = await load_values(pages.services, request, may)
-        return pages.render(request, template, requester, may=may, **values)
+        return pages.render(
+            request,
+            template,
+            requester,
+            may=may,
+            plain=_make_name_omitter(pages.services),
+            **values,
+        )
 
     @router.page_route(f"/{name}")
     async def page(request: Request) -> Response:
@@ -131,6 +158,15 @@ def _add_auto_refresh_page(
         return await render(request, f"_{template_name or name}.html")
 
 
+def _make_name_omitter(services: RouteServices) -> Callable[[str], str]:
+    """Returns a function that removes the internal name of a single node from a text."""
+    if services.settings.node != SINGLE_NODE:
+        return str
+    return partial(
+        omit_single_node, nodes=[each.name for each in services.view.cluster_status().nodes]
+    )
+
+
 async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:
     status = await get_cluster_status(services)
     return {
@@ -138,23 +174,32 @@ async def _load_health_page(services: RouteServices, request: Request, may: May)
         "alerts": services.view.list_alerts(),
         "summary": health_summary.summarize_health(status),
         "stale_s": health_summary.STALE_S,
+        "nearly_full": health_summary.NEARLY_FULL,
+        "in_doubt_s": limits.RESOLVE_AFTER_S,
         "as_of": format_utc_time(services.clock.now()),
     }
 
 
 async def _load_layout_page(services: RouteServices, request: Request, may: May) -> Values:
+    buttons = layout_advice.list_buttons(may)
+    values: Values = {
+        "buttons": buttons,
+        "refer_to_buttons": partial(layout_advice.refer_to_buttons, buttons=buttons),
+        "nearly_full": health_summary.NEARLY_FULL,
+    }
     try:
-        return {
-            "found": await services.admin.drives.get_layout(deadline=get_request_deadline(request))
-        }
+        found = await services.admin.drives.get_layout(deadline=get_request_deadline(request))
     except ClientError as error:  # the upgrade is not finalized
-        return {"found": None, "problem": str(error)}
+        return values | {"found": None, "problem": str(error)}
+    return values | {"found": found}
 
 
 async def _load_alerts_page(services: RouteServices, request: Request, may: May) -> Values:
+    status = services.view.cluster_status()
     return {
         "found": list_active_alerts(services),
-        "nodes": len(services.view.cluster_status().nodes),
+        "nodes": len(status.nodes),
+        "notification": health_summary.answer_notification(status),
         "render_markdown": runbooks.render_markdown,
     }
 

@@ -21,15 +21,18 @@ from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from iam.actions import policy_text_warnings
-from iam.own_keys import may_manage_own_keys
+from iam.model import PrincipalKind
 from node.api.admin.access_control import AccessControl, Requester
 from node.api.admin.errors import HttpErrorDetails
 from node.api.admin.services import RouteServices
 from node.api.console.middleware import REQUEST_ID, build_csp_header
+from node.api.console.offered_actions import is_standby
 from node.base import limits
 from node.base.errors import CodedError
 from node.base.escaping import escape_line, replace_hidden
 from node.base.model.quantities import format_duration, format_size
+from node.base.model.single_node import SINGLE_NODE
+from node.services.identity.callers import Caller
 
 _CONSOLE = Path(__file__).parents[1]
 _TYPES = {
@@ -52,7 +55,9 @@ class MenuEntry:
     path: str
     icon: str
     action: str = ""
-    needs_sign_in: bool = False  # only for the users of HOLDFAST_OPENID_PROVIDERS
+    on_own_user: bool = (
+        False  # the action's resource is the caller's user, which not every caller has
+    )
 
 
 class PageRouter(APIRouter):
@@ -68,8 +73,20 @@ class PageModule(Protocol):
     def add_pages(self, router: PageRouter, pages: PageRenderer) -> None: ...
 
 
+def is_user(caller: Caller) -> bool:
+    """The root user, the owner of an account and a role are no IAM users."""
+    return caller.principal.kind in (PrincipalKind.USER, PrincipalKind.SIGNED_IN)
+
+
 def format_utc_time(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S")
+
+
+def make_sentence(text: str) -> str:
+    """Adds the full stop to a message of the server, and the capital unless it may begin with a name or a path."""
+    first = text.partition(" ")[0]
+    text = text[:1].upper() + text[1:] if first.isalpha() else text
+    return text if text.endswith(".") else f"{text}."
 
 
 def url_with_query(path: str, **values: str) -> str:
@@ -107,6 +124,7 @@ def _compile_templates(base: str) -> jinja2.Environment:
     exact = templates.filters["escape"]  # for data that a script reads, and for several lines
     templates.filters |= {
         "exact": exact,
+        "sentence": make_sentence,
         "duration": format_duration,
         "size": format_size,
         "time": format_utc_time,
@@ -144,16 +162,16 @@ class PageRenderer:
         self, request: Request, name: str, requester: Requester | None, **values: Any
     ) -> HTMLResponse:
         s3_url = self.access.get_browser_s3_url(request)
-        standby = self.services.view.standby_status() if requester else None
+        node = self.services.settings.node
         shown = {
             "now_s": self.services.clock.now(),
             "s3_url": s3_url if requester else "",
-            "node": self.services.settings.node,
+            "node": "" if node == SINGLE_NODE else node,
             "requester": requester,
             "csrf": requester.csrf if requester else "",
             "menu": self._build_menu(request, requester) if requester else (),
-            "standby": standby,
-            "read_only": standby is not None and standby.role in ("standby", "paused"),
+            "standby": self.services.view.standby_status() if requester else None,
+            "read_only": requester is not None and is_standby(self.services),
         }
         html = self._templates.get_template(name).render(shown | values)
         policy = build_csp_header(s3_url)
@@ -163,10 +181,14 @@ class PageRenderer:
         self, request: Request, requester: Requester
     ) -> list[tuple[str, list[MenuEntry]]]:
         groups: dict[str, list[MenuEntry]] = {}
+        caller, authorizer = requester.caller, self.services.authorizer
         for link in self._navigation:
-            if link.needs_sign_in and not may_manage_own_keys(requester.caller.principal):
+            if link.on_own_user and not is_user(caller):
                 continue
-            if not link.action or self.access.is_allowed(request, requester, link.action):
+            resource = caller.principal.arn if link.on_own_user else "*"
+            if not link.action or authorizer.is_allowed(
+                request.scope, caller, link.action, resource
+            ):
                 groups.setdefault(link.group, []).append(link)
         return list(groups.items())
 

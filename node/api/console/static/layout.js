@@ -8,7 +8,13 @@ import { dialog, formDialog, showError, toast } from "./messages.js";
 const TIMEOUT_MS = 70_000; // longer than the node's own
 
 const post = (route, body) => call("POST", `/admin/v1/layout/${route}`, body, { timeout: TIMEOUT_MS });
-const sentence = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+// As in layout_advice.py, advice names this page's buttons instead of the commands that do the same.
+const referToButtons = (text) => JSON.parse(document.getElementById("layout").dataset.buttons).reduce(
+  (result, [pattern, label]) => result.replace(new RegExp(pattern, "g"), (_, verb, argument) =>
+    `${verb?.replace("run", "choose").replace("Run", "Choose") ?? ""}“${label}${typeof argument === "string" ? ` ${argument}` : ""}”`),
+  text,
+);
+const sentence = (text) => referToButtons(text).split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
 const checkbox = (label, attributes) => h("label", { class: "check" }, h("input", { type: "checkbox", ...attributes }), label);
 const textField = (label, hint, attributes) =>
   h("label", {}, label, h("input", { required: true, autocomplete: "off", spellcheck: "false", ...attributes }), h("span", { class: "hint" }, hint));
@@ -25,9 +31,9 @@ function describePlan({ before, after, bytes_to_move, share_to_move, tolerance_n
     "dl", { class: "facts" },
     compare("Erasure code", (each) => each.codes.join(", ")),
     compare("Capacity", (each) => bytes(each.capacity_bytes)),
-    compare("Tolerance", (each) => each.tolerance.description, tolerance_note),
+    compare("Redundancy", (each) => each.tolerance.description, tolerance_note),
     row("Data to move", bytes_to_move ? `about ${bytes(bytes_to_move)}${objects}` : "none"),
-    after.limits.map((line) => row("Limit", sentence(line))),
+    after.limits.map((line) => row("Capacity limit", sentence(line))),
     warnings.map((line) => row("Warning", sentence(line), "warn")),
     advice.map((line) => row("Advice", sentence(line))),
   );
@@ -48,12 +54,12 @@ const askForChange = (title, fields, route, read) => formDialog(title, fields, "
 
 const ACTIONS = {
   addDrive(nodes) {
-    const node = h("label", {}, "Node", h("select", { name: "node" }, nodes.map((id) => h("option", {}, id))));
-    const path = textField("Path", "An empty directory on that node, such as /mnt/disk5.", { name: "path", pattern: "/.*" });
+    const node = h("label", { hidden: nodes.length === 1 }, "Node", h("select", { name: "node" }, nodes.map((id) => h("option", {}, id))));
+    const path = textField("Path", "An empty directory on the new drive, such as /mnt/disk5. Mount the drive there first.", { name: "path", pattern: "/.*" });
     askForChange("Add drive", [node, path], "drives/add", (form) => ({ drives: [`${form.get("node")}:${form.get("path")}`] }));
   },
   setCode() {
-    const code = textField("Data and parity shards", "Such as 4+2. That needs at least six drives, and tolerates two failed ones.", { name: "code" });
+    const code = textField("Data and parity shards", "1+1 is a mirror on two drives. 4+2 splits each object into four data and two parity shards: it needs six drives, and any two may fail.", { name: "code" });
     askForChange("Set erasure code", code, "code", (form) => ({ code: form.get("code") }));
   },
   removeDrive({ id, name }) {

@@ -26,21 +26,23 @@ const clock = (at) => {
 };
 const level = (name) => h("td", {}, h("span", { class: `badge ${{ error: "bad", warning: "warn" }[name] ?? ""}` }, name));
 
+const nodeCell = (node) => h("td", { class: "node-name" }, node);
+
 function lineRow(node, line) {
   const more = Object.entries(line).filter(([name]) => !FIRST.has(name));
   const fields = more.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
   const at = new Date(line.timestamp);
-  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "fields" }, fields, line.exception && line.exception.split("\n").map((text) => [h("br"), text]))))];
+  return [at.getTime(), h("tr", {}, clock(at), level(line.level), nodeCell(node), h("td", { class: "what" }, line.event, " ", h("span", { class: "fields" }, fields, line.exception && line.exception.split("\n").map((text) => [h("br"), text]))))];
 }
 
 function requestRow(node, one) {
   const failed = one.status >= 400 || one.status === 0;
   const response = one.status === 0 ? "disconnected" : `${one.status} ${one.code}`.trim();
   const at = new Date(one.finished_s * 1000);
-  const cells = [node, one.operation, one.bucket];
+  const cells = [one.operation, one.bucket];
   return [
     at.getTime(),
-    h("tr", {}, clock(at), ...cells.map((text) => h("td", {}, text)), h("td", {}, h("span", { class: `badge ${one.status >= 500 ? "bad" : failed ? "warn" : "good"}` }, response)),
+    h("tr", {}, clock(at), nodeCell(node), ...cells.map((text) => h("td", {}, text)), h("td", {}, h("span", { class: `badge ${one.status >= 500 ? "bad" : failed ? "warn" : "good"}` }, response)),
       h("td", { class: "number" }, `${(one.seconds * 1000).toFixed(one.seconds < 0.01 ? 1 : 0)} ms`), h("td", {}, one.client), h("td", { class: "mono" }, one.request_id)),
   ];
 }

@@ -20,9 +20,12 @@ for (const field of document.querySelectorAll("[data-filter]")) {
     for (const row of document.querySelectorAll("main tbody tr")) row.hidden = !row.textContent.toLowerCase().includes(text);
   });
 }
-for (const select of document.querySelectorAll("[data-into]")) {
-  select.addEventListener("change", () => { document.getElementById(select.dataset.into).value = select.value; });
-}
+document.addEventListener("change", ({ target }) => {
+  if (!target.dataset.into) return;
+  const field = document.getElementById(target.dataset.into);
+  field.value = target.value;
+  field.dispatchEvent(new Event("replaced"));
+});
 
 // ---- simulator -- ------------------------------------------------------------------------------------------
 const MEANING = {
@@ -30,7 +33,7 @@ const MEANING = {
   explicitDeny: ["bad", "Denied (explicit deny)"],
   implicitDeny: ["warn", "Denied (no matching allow)"],
 };
-for (const form of document.querySelectorAll("[data-simulate]")) {
+function setUpSimulator(form) {
   const result = form.querySelector("output");
   form.addEventListener("focusin", async () => {
     const found = await loadCompletions();
@@ -92,9 +95,7 @@ export function completionsFor(found, path) {
   return asksFor ? found.conditions : [];
 }
 
-const text = document.getElementById("document");
-const choices = document.getElementById("choices");
-const check = document.getElementById("check");
+let text, choices, check; // the elements of the editor, on its page or in the open dialog
 
 function close() {
   choices.hidden = true;
@@ -140,6 +141,7 @@ async function validate() {
   try {
     JSON.parse(asked);
     const { doubts } = await call("POST", "/admin/v1/policies/check", { document: asked });
+    if (asked.includes(":::BUCKET")) doubts.push("Replace BUCKET with the name of a bucket");
     result = doubts.length ? h("span", { class: "warn" }, `${doubts.join(". ")}.`) : h("span", { class: "good" }, "The policy is valid.");
   } catch (error) {
     result = h("span", { class: "bad" }, error.message);
@@ -147,9 +149,10 @@ async function validate() {
   if (asked === text.value) check.replaceChildren(result);
 }
 
-if (text && !text.readOnly) {
+function setUpEditor() {
   let timer;
   validate();
+  text.addEventListener("replaced", validate);
   text.addEventListener("input", () => {
     clearTimeout(timer);
     timer = setTimeout(validate, DEBOUNCE_MS);
@@ -168,3 +171,12 @@ if (text && !text.readOnly) {
     event.preventDefault();
   });
 }
+
+function setUp() {
+  document.querySelectorAll("[data-simulate]").forEach(setUpSimulator);
+  [text, choices, check] = ["document", "choices", "check"].map((id) => document.getElementById(id));
+  if (text && !text.readOnly) setUpEditor();
+}
+
+setUp();
+document.addEventListener("dialog-opened", setUp);

@@ -1,8 +1,8 @@
 // The Create user and Create access key dialogs.
-import { button, h } from "./dom.js";
+import { h } from "./dom.js";
 import { call } from "./http.js";
 import { keyFields, showKey } from "./keys.js";
-import { showError, dialog, clearErrors } from "./messages.js";
+import { formDialog } from "./messages.js";
 
 const FILTER_FROM = 9; // a shorter list fits without scrolling
 
@@ -29,24 +29,13 @@ function nameChooser(title, { names, complete }) {
   };
 }
 
-/** Opens a form. `send` creates something, and `then` receives the response. After an error the form keeps its values. */
+/** Opens a form. `send` creates something, and `then` receives the response once the form is closed. */
 function openForm(title, fields, send, then) {
-  const create = h("button", {}, "Create");
-  const submit = async (event) => {
-    event.preventDefault();
-    create.disabled = true;
-    clearErrors();
-    try {
-      const made = await send();
-      shown.close();
-      await then(made);
-    } catch (error) {
-      showError(error);
-      create.disabled = false;
-    }
-  };
-  const shown = dialog(title, h("form", { class: "stack", onsubmit: submit }, fields, h("div", { class: "choices" }, button("Cancel", () => shown.close()), create)));
-  shown.querySelector("input").focus();
+  formDialog(title, fields, "Create", async (_, shown) => {
+    const made = await send();
+    shown.close();
+    await then(made);
+  });
 }
 
 document.getElementById("create-user")?.addEventListener("click", (event) => {
@@ -54,10 +43,10 @@ document.getElementById("create-user")?.addEventListener("click", (event) => {
   const name = h("input", { name: "name", required: true, maxlength: 64, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const [policies, groups, key] = [nameChooser("Policies", choices.policies), nameChooser("Groups", choices.groups), keyFields()];
   const keyPart = h("fieldset", { class: "plain" }, key.element);
-  const withKey = h("input", { type: "checkbox", checked: true, onchange: () => { keyPart.hidden = keyPart.disabled = !withKey.checked; } });
+  const withKey = h("input", { type: "checkbox", checked: choices.key, onchange: () => { keyPart.hidden = keyPart.disabled = !withKey.checked; } });
   const fields = [
     h("label", {}, "User name", name), policies.element, groups.element,
-    h("label", { class: "check" }, withKey, h("span", {}, "Create an access key", h("small", {}, "The user needs one for S3 and for this console."))), keyPart,
+    choices.key && [h("label", { class: "check" }, withKey, h("span", {}, "Create an access key", h("small", {}, "The user needs one for S3 and for this console."))), keyPart],
   ];
   const send = () => call("POST", "/admin/v1/users", { name: name.value, policies: policies.read(), groups: groups.read(), key: withKey.checked ? key.read() : null });
   openForm("Create user", fields, send, async (user) => {

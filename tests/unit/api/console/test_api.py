@@ -685,7 +685,7 @@ async def test_cluster_page_names_offline_nodes_and_drives(console: Console) -> 
     assert text.count('class="drive lost"') == 5
     relaxed = degraded_status().model_copy(update={"durability": "relaxed"})
     console.view.facts = relaxed
-    assert '<dd class="bad">relaxed</dd>' in (await client.get("/cluster/part")).text
+    assert '<dd class="bad">relaxed <' in (await client.get("/cluster/part")).text
 
 
 async def test_the_cluster_page_restarts_nodes_that_are_up(console: Console) -> None:

@@ -22,6 +22,7 @@ ALL = "arn:aws:s3:::"
 # Routes for every logged-in user, which reveal only that user's own resources.
 FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", "/api/logout")}
 FOR_ALL.add(("GET", "/api/permissions"))
+FOR_ALL.add(("GET", "/manual/{page:path}"))
 # Routes that no policy can grant. tests/unit/api/admin/test_directory_copy.py and test_backup.py cover them.
 FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
 FOR_ROOT |= {f"POST /admin/v1/backup/{each}" for each in ("identities", "buckets", "restore")}

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from node.api.admin import models
 from node.api.console.health_summary import Severity, summarize_health
 from node.base.model.quantities import format_duration, format_size
+from node.runtime.observe.problems import make_problem
 from tests.fakes.console_server import (
     degraded_status,
     healthy_status,
@@ -21,15 +24,17 @@ def summarize(status):
 def test_healthy_cluster_shows_its_fault_tolerance() -> None:
     summary = summarize(healthy_status())
     assert summary.level is Severity.GOOD
-    assert summary.tolerance == (
-        "reads tolerate 2 node failures (8 drives); writes tolerate 1 node failure (7 drives)"
-    )
+    assert summary.safety.level is Severity.GOOD
+    (text,) = summary.safety.details
+    assert "survive the failure of 8 drives or 2 nodes" in text and "7 drives or 1 node" in text
 
 
 def test_offline_node_hung_drive_and_repair_degrade() -> None:
     summary = summarize(degraded_status())
     assert summary.level is Severity.DEGRADED
-    assert summary.tolerance == "reads tolerate 3 drive failures; writes tolerate 2 drive failures"
+    assert summary.safety.level is Severity.DEGRADED and summary.safety.problems
+    (text,) = summary.safety.details
+    assert "survive the failure of 3 drives" in text and "failure of 2 drives" in text
 
 
 def test_read_only_or_unready_cluster_is_bad() -> None:
@@ -41,11 +46,59 @@ def test_read_only_or_unready_cluster_is_bad() -> None:
     facts = healthy_status().model_copy(update={"write_ready": False, "sets": (lost,)})
     summary = summarize(facts)
     assert (summary.level, summary.headline) == (Severity.BAD, "Read-only: writes are rejected")
-    assert summary.tolerance == "reads tolerate no further failure; writes need 1 more drive"
+    (text,) = summary.safety.details
+    assert text.startswith("No redundancy") and "1 more drive" in text
     waiting = healthy_status().model_copy(update={"ready": False, "write_ready": False, "sets": ()})
     summary = summarize(waiting)
     assert summary.headline.startswith("Not ready")
-    assert "not available yet" in summary.tolerance
+    assert summary.safety.short == summary.space.short == "Not known"
+
+
+def change_set(**change):
+    return {"sets": (healthy_status().sets[0].model_copy(update=change),)}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"sets": ()},
+        {"ready": False},
+        {"unreadable": 1},
+        {"durability": "relaxed"},
+        {"repair": models.RepairStatus(queue=5)},
+        {"nodes": (make_node(1), make_node(2, facts_age_s=None))},
+        {"nodes": (make_node(1), make_node(2, facts_age_s=60.0))},
+        {"nodes": (make_node(1), make_node(2, state="unknown"))},
+        change_set(shares_disk=True),
+        change_set(n=1, k=1, online=1, read_tolerance=0, write_tolerance=0),
+        change_set(online=7, read_tolerance=-1, write_tolerance=-2),
+    ],
+)
+def test_data_is_not_called_protected_on_missing_stale_or_bad_reports(change) -> None:
+    assert summarize(healthy_status().model_copy(update=change)).safety.level is not Severity.GOOD
+
+
+def test_space_warns_of_one_full_drive_in_an_empty_store() -> None:
+    capacity = models.Capacity(free_bytes=3 << 30, protected_free_bytes=3 << 30)
+    usage = models.ClusterUsage(objects=1, size_bytes=1 << 30)
+    status = healthy_status().model_copy(update={"capacity": capacity, "holds": usage})
+    space = summarize(status).space
+    assert (space.level, space.short) == (Severity.GOOD, "25% full")
+    nodes = (make_node(1, drives=(make_drive(0).model_copy(update={"free_bytes": 1}),)),)
+    assert summarize(status.model_copy(update={"nodes": nodes})).space.level is Severity.DEGRADED
+
+
+def test_notification_is_good_only_with_targets_that_work() -> None:
+    def answer(targets, *problems):
+        status = healthy_status().model_copy(update={"alert_targets": targets})
+        summary = summarize_health(with_problems(status, problems))
+        assert summary.safety.level is Severity.GOOD
+        return summary.notification
+
+    assert (answer(()).short, answer(None).short) == ("No one is notified", "Not known")
+    assert answer(("mailtos",)).level is Severity.GOOD
+    failing = answer(("mailtos",), make_problem("AlertTargetFailing", "", "refused"))
+    assert (failing.level, failing.problems[0].summary) == (Severity.BAD, "refused")
 
 
 def test_relaxed_durability_is_never_healthy() -> None:
