@@ -1,4 +1,4 @@
-"""`holdfast bucket`: creates and deletes buckets, lists their usage, sets quotas and imports MinIO's settings."""
+"""`holdfast bucket`: lists its subcommands, and implements list, create, delete, quota and import."""
 
 from __future__ import annotations
 
@@ -11,15 +11,26 @@ import typer
 from node.base.config.sizes import parse_binary_size
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
-from node.base.model.quantities import format_size
+from node.base.model.quantities import format_count, format_size
 from node.cli import responses
-from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    Command,
+    print_json,
+    print_rows,
+    quote_path_segment,
+)
 from node.cli.archive_import import DryRun, Partial, import_archive
+from node.cli.arguments import parse_bucket
 from node.cli.bucket_emptying import empty_bucket
+from node.cli.bucket_summary import format_quota, show_bucket
+from node.cli.bucket_versions import expire_old_versions, set_versioning
 from node.cli.client import RequestFailed, decode_response
 from node.cli.declare.bucket_settings import BucketClient
+from node.cli.public_access import make_private, make_public
 from node.cli.rewind.command import rewind_bucket
-from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
+from node.cli.terminal_output import print_line
 from node.cli.uploads import abort_upload, list_uploads
 
 _MAX_QUOTA = (1 << 63) - 1  # the largest value that the admin API accepts
@@ -27,22 +38,29 @@ Bucket = Annotated[str, typer.Argument(help="Name of the bucket.")]
 
 
 def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
-    """List all buckets with their object count, size and quota."""
+    """List all buckets with their size and quota."""
     rows = api.fetch_all_pages("buckets")
     if as_json:
         print_json({"buckets": rows})
         return
-    shown = make_table("bucket", "objects", "size", "noncurrent versions", "quota")
-    for row in decode_response(list[responses.Bucket], rows):
-        shown.add_row(make_text(row.name), *_format_usage(row), _format_quota(row))
-    make_plain_console().print(shown)
+    if not rows:
+        print_line("No buckets yet. Create one with `holdfast bucket create NAME`.")
+        return
+    print_rows(
+        ("bucket", "objects", "size", "old versions", "public", "quota"),
+        (
+            (row.name, *_format_usage(row), row.public, format_quota(row))
+            for row in decode_response(list[responses.Bucket], rows)
+        ),
+    )
 
 
 def _create_bucket(
     api: AdminApi,
     bucket: Bucket,
     versioning: Annotated[
-        bool, typer.Option("--versioning", help="Keep overwritten and deleted objects as versions.")
+        bool,
+        typer.Option("--versioning", help="Keep overwritten and deleted objects as old versions."),
     ] = False,
     object_lock: Annotated[
         bool,
@@ -52,31 +70,41 @@ def _create_bucket(
         ),
     ] = False,
     quota: Annotated[
-        str, typer.Option(help="Size limit, including noncurrent versions, such as 10GiB.")
+        str,
+        typer.Option(
+            metavar="SIZE",
+            help="Size limit, including old versions, such as 10GiB. 0 means no limit.",
+        ),
     ] = "0",
-    objects: Annotated[int, typer.Option(min=0, help="Maximum number of objects.")] = 0,
+    objects: Annotated[
+        int,
+        typer.Option(min=0, metavar="COUNT", help="Maximum number of objects. 0 means no limit."),
+    ] = 0,
 ) -> None:
     """Create a bucket. The command fails and changes nothing if the bucket exists."""
-    _check_bucket_name(bucket)
+    bucket = _parse_bucket_name(bucket)
     limits = _parse_quota(quota, objects)
     client = BucketClient(api.config)
     # In us-east-1, CreateBucket succeeds for an existing bucket, whose settings must stay as they are.
     if client.has_bucket(bucket):
-        raise RequestFailed(f"bucket {bucket} already exists")
+        raise RequestFailed(f"the bucket {bucket} already exists. Nothing was changed")
     client.create_bucket(bucket, object_lock=object_lock)
-    print_line(f"created bucket {bucket}")
+    print_line(f"Created the bucket {bucket}.")
     try:
         if versioning and not object_lock:
             client.put_setting(bucket, "versioning", {"Status": "Enabled"})
         if versioning or object_lock:
-            print_line(f"enabled versioning{' and object lock' if object_lock else ''}")
+            print_line("Versioning and object lock are on." if object_lock else "Versioning is on.")
         if any(limits.values()):
             response = api.fetch(
                 responses.Bucket, "PUT", f"/buckets/{quote_path_segment(bucket)}/quota", limits
             )
-            print_line(f"set the quota to {_format_quota(response)}")
+            print_line(f"Its quota is {format_quota(response)}.")
     except RequestFailed as error:
-        raise RequestFailed(f"bucket {bucket} exists, but a setting is missing: {error}") from error
+        raise RequestFailed(
+            f"the bucket {bucket} exists, but a setting is missing: {error}"
+        ) from error
+    print_line(f"Next, give an application access to it: `holdfast key create --bucket {bucket}`.")
 
 
 def _delete_bucket(
@@ -88,19 +116,19 @@ def _delete_bucket(
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
 ) -> None:
-    """Delete an empty bucket, or with --force a bucket and its contents. Object lock is never bypassed."""
-    _check_bucket_name(bucket)
+    """Delete a bucket. It must be empty, unless you add --force. Object lock is never bypassed."""
+    bucket = _parse_bucket_name(bucket)
     client = BucketClient(api.config)
     if not client.delete_bucket_if_empty(bucket):
         if not force:
             raise RequestFailed(
-                f"bucket {bucket} is not empty: it holds objects, noncurrent versions or delete markers. "
+                f"the bucket {bucket} is not empty: it holds objects, old versions or delete markers. "
                 "To delete them permanently, add --force"
             )
         if not yes:
             _require_confirmation(bucket)
         _delete_bucket_with_contents(client, bucket)
-    print_line(f"deleted bucket {bucket}")
+    print_line(f"Deleted the bucket {bucket}.")
 
 
 def _require_confirmation(bucket: str) -> None:
@@ -113,25 +141,27 @@ def _require_confirmation(bucket: str) -> None:
 
 def _delete_bucket_with_contents(client: BucketClient, bucket: str) -> None:
     result = empty_bucket(client, bucket)
-    print_line(f"deleted object versions and delete markers: {result.deleted:,}")
+    print_line(f"Deleted objects, old versions and delete markers: {result.deleted:,}")
     if result.refused:
         raise RequestFailed(
-            f"bucket {bucket} remains, because {result.refused:,} of its versions could not be deleted. "
+            f"the bucket {bucket} remains, because {result.refused:,} of its versions could not be deleted. "
             f"The first is {result.first_refusal}"
         )
     if not client.delete_bucket_if_empty(bucket):
         raise RequestFailed(
-            f"bucket {bucket} remains, because it received new objects; stop its writers and try again"
+            f"the bucket {bucket} remains, because it received new objects; stop its writers and try again"
         )
 
 
-def _check_bucket_name(bucket: str) -> None:
+def _parse_bucket_name(text: str) -> str:
     """Refuses names such as "photos/cat.jpg", whose request would address an object instead of a bucket."""
+    bucket = parse_bucket(text)
     if not is_valid_bucket_name(bucket):
         raise ConfigError(
             f"{bucket!r} is not a valid bucket name: use 3 to 63 lowercase letters, digits, dots and "
             "hyphens, begin and end with a letter or digit, and avoid IP addresses and S3's reserved names"
         )
+    return bucket
 
 
 def _parse_quota(size: str, objects: int) -> dict[str, int]:
@@ -149,22 +179,23 @@ def _set_quota(
     bucket: Bucket,
     size: Annotated[
         str,
-        typer.Argument(
-            help="Size limit, including noncurrent versions, such as 10GiB. 0 means no limit."
-        ),
+        typer.Argument(help="Size limit, including old versions, such as 10GiB. 0 means no limit."),
     ],
     objects: Annotated[
-        int, typer.Option(min=0, help="Maximum number of objects. 0 means no limit.")
+        int,
+        typer.Option(min=0, metavar="COUNT", help="Maximum number of objects. 0 means no limit."),
     ] = 0,
 ) -> None:
-    """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
+    """Limit a bucket's size. Uploads beyond the quota fail with QuotaExceeded. Existing objects are kept."""
+    bucket = parse_bucket(bucket)
     body = _parse_quota(size, objects)
     path = f"/buckets/{quote_path_segment(bucket)}/quota"
     response = api.fetch(responses.Bucket, "PUT", path, body)
-    count, used, _ = _format_usage(response)
-    print_line(
-        f"quota of {bucket}: {_format_quota(response) or 'unlimited'}; current usage: {count} objects, {used}"
-    )
+    quota = format_quota(response)
+    print_line(f"The quota of {bucket} is now {quota}." if quota else f"{bucket} now has no quota.")
+    if response.objects is not None:
+        used = format_size((response.size_bytes or 0) + (response.older_bytes or 0))
+        print_line(f"It holds {format_count(response.objects, 'object')}, and uses {used}.")
 
 
 def _import_buckets(
@@ -189,7 +220,7 @@ def _import_buckets(
 
 
 def _format_usage(row: responses.Bucket) -> tuple[str, str, str]:
-    """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
+    """Formats the object count, size and old versions. Each is "?" while the drives are still counting."""
     if row.objects is None:
         return "?", "?", "?"
     older = f"{row.older_versions:,} ({format_size(row.older_bytes)})"
@@ -200,20 +231,18 @@ def _format_usage(row: responses.Bucket) -> tuple[str, str, str]:
     )
 
 
-def _format_quota(row: responses.Bucket) -> str:
-    limits = [format_size(row.quota_bytes)] if row.quota_bytes else []
-    if row.quota_objects:
-        limits.append(f"{row.quota_objects:,} objects")
-    return ", ".join(limits)
-
-
 COMMANDS: dict[str, Command] = {
     "list": _list_buckets,
     "create": _create_bucket,
-    "delete": _delete_bucket,
+    "show": show_bucket,
+    "public": make_public,
+    "private": make_private,
+    "versioning": set_versioning,
+    "expire": expire_old_versions,
+    "rewind": rewind_bucket,
     "quota": _set_quota,
+    "delete": _delete_bucket,
     "uploads": list_uploads,
     "abort-upload": abort_upload,
-    "rewind": rewind_bucket,
     "import": _import_buckets,
 }

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Annotated
 
 import typer
 
 from node.cli import responses
+from node.cli.access_keys import format_time, print_user_keys
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -15,33 +17,105 @@ from node.cli.admin_requests import (
     print_rows,
     quote_path_segment,
 )
+from node.cli.client import RequestFailed, decode_response
+from node.cli.policies import fetch_by_name
 from node.cli.terminal_output import print_line
 
 User = Annotated[str, typer.Argument(help="Name of the user.", show_default=False)]
 
 
 def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
-    """List users with their policies and access keys."""
+    """List users with their policies, groups and access keys."""
     if as_json:
         print_json({"users": api.fetch_all_pages("users")})
         return
-    users = api.fetch_all(responses.User, "users")
-    print_rows(
-        ("name", "enabled", "policies", "keys"),
-        [(each.name, each.enabled, each.policies, each.keys) for each in users],
+    rows = [
+        (_format_name(each), each.enabled, _list_policies(each), each.groups, each.keys)
+        for each in api.fetch_all(responses.User, "users")
+    ]
+    if rows:
+        print_rows(("name", "enabled", "policies", "groups", "access keys"), rows)
+    else:
+        print_line(
+            "No users yet, apart from the root user. Create one with `holdfast user create NAME`."
+        )
+
+
+def _show_user(api: AdminApi, name: User, as_json: AsJson = False) -> None:
+    """Show a user's policies, groups and access keys."""
+    found = fetch_by_name(api, "users", name)
+    if found is None:
+        raise RequestFailed(f"the user {name} does not exist. `holdfast user list` shows the users")
+    if as_json:
+        print_json(found)
+        return
+    user = decode_response(responses.User, found)
+    print_line(f"User      {_format_name(user)}, created {format_time(user.created_s)}")
+    print_line(
+        f"State     {'enabled' if user.enabled else 'disabled: its access keys are refused'}"
     )
+    print_line(f"Policies  {_format_names(_list_policies(user))}")
+    print_line(f"Groups    {_format_names(user.groups)}")
+    if user.keys is not None:
+        print_line()
+        print_user_keys(api, name)
 
 
-def _add_user(api: AdminApi, name: User) -> None:
-    """Create a user. Use `holdfast key create` to add an access key."""
+def _create_user(api: AdminApi, name: User) -> None:
+    """Create a user, which has no permissions and no key yet.
+
+    An application that needs one bucket needs no user: see `holdfast key create --bucket`.
+    """
     api.request("POST", "/users", {"name": name})
-    print_line(f"created user {name}")
+    typed = shlex.quote(name)
+    print_line(f"Created the user {name}. It has no permissions and no access key yet.")
+    print_line(f"Next: `holdfast policy attach POLICY {typed}` and `holdfast key create {typed}`.")
 
 
-def _remove_user(api: AdminApi, name: User) -> None:
-    """Remove a user and its access keys."""
-    api.request("DELETE", f"/users/{quote_path_segment(name)}")
-    print_line(f"removed user {name}")
+def _disable_user(api: AdminApi, name: User) -> None:
+    """Block a user's access keys and logins, but delete nothing."""
+    api.request("PATCH", _user_path(name), {"enabled": False})
+    print_line(f"Disabled the user {name}: its access keys and logins are refused.")
+    print_line(f"To undo this, run `holdfast user enable {shlex.quote(name)}`.")
 
 
-COMMANDS: dict[str, Command] = {"list": _list_users, "create": _add_user, "delete": _remove_user}
+def _enable_user(api: AdminApi, name: User) -> None:
+    """Let a disabled user work again."""
+    api.request("PATCH", _user_path(name), {"enabled": True})
+    print_line(f"Enabled the user {name}.")
+
+
+def _delete_user(api: AdminApi, name: User) -> None:
+    """Delete a user and its access keys. Its objects are kept."""
+    api.request("DELETE", _user_path(name))
+    print_line(f"Deleted the user {name} and its access keys. Its buckets and objects are kept.")
+
+
+def _user_path(name: str) -> str:
+    return f"/users/{quote_path_segment(name)}"
+
+
+def _format_name(user: responses.User) -> str:
+    return f"{user.name} (OpenID: {user.person})" if user.person else user.name
+
+
+def _list_policies(user: responses.User) -> tuple[str, ...] | None:
+    if user.policies is None:
+        return None
+    return (*user.policies, *(f"{name} (inline)" for name in user.inline_policies or ()))
+
+
+def _format_names(names: tuple[str, ...] | None) -> str:
+    if names is None:
+        return "unknown: this access key may not list them"
+    return ", ".join(names) or "none"
+
+
+COMMANDS: dict[str, Command] = {
+    "list": _list_users,
+    "show": _show_user,
+    "create": _create_user,
+    "disable": _disable_user,
+    "enable": _enable_user,
+    "delete": _delete_user,
+}

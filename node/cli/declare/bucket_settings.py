@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import quote
 from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import fromstring
@@ -95,16 +96,35 @@ class BucketClient:
             raise
         return True
 
-    def get_setting(self, bucket: str, setting: str) -> Table:
-        """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
-        kind = SETTINGS[setting]
+    def require_bucket(self, bucket: str) -> None:
+        """Raises the node's error, with its reason, unless the caller may list the bucket."""
+        self.request("GET", bucket_path(bucket), (("max-keys", "0"),))
+
+    def has_object(self, bucket: str, key: str) -> bool:
         try:
-            response = self.request("GET", bucket_path(bucket), ((kind.query, ""),))
+            self.request("HEAD", f"{bucket_path(bucket)}/{quote(key)}")
+        except RequestFailed as error:
+            if error.status == 404:
+                return False
+            raise
+        return True
+
+    def get_document(self, bucket: str, setting: str) -> bytes:
+        """Returns a setting as the node sent it, or nothing if it is unset."""
+        try:
+            return self.request("GET", bucket_path(bucket), ((SETTINGS[setting].query, ""),))
         except RequestFailed as error:
             if error.status == 404 and error.code != "NoSuchBucket":
-                return {}
+                return b""
             raise
-        found: Table = json.loads(response) if not kind.root else xml_to_table(fromstring(response))
+
+    def get_setting(self, bucket: str, setting: str) -> Table:
+        """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
+        if not (text := self.get_document(bucket, setting)):
+            return {}
+        found: Table = (
+            xml_to_table(fromstring(text)) if SETTINGS[setting].root else json.loads(text)
+        )
         return {} if produce_same_xml(found, _DEFAULTS.get(setting, {})) else found
 
     def put_setting(self, bucket: str, setting: str, table: Table) -> None:

@@ -113,5 +113,5 @@ def test_cli_stores_the_policy_and_warns(tmp_path: Path, node: str) -> None:
     file.write_text(policy("s3:GetObjekt"))
     done = run("policy", "put", "p", str(file), "--console", node, **ROOT)
     assert done.exit_code == 0
-    assert "saved policy p" in done.output
+    assert "Saved the policy p" in done.output
     assert "warning: unknown action s3:GetObjekt: did you mean" in done.output

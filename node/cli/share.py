@@ -1,0 +1,61 @@
+"""`holdfast share`: prints a presigned link to one object."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from typing import Annotated
+from urllib.parse import urlsplit
+
+import typer
+
+from iam.signer import presign
+from node.base.errors import ConfigError
+from node.cli.access_keys import format_time
+from node.cli.admin_requests import AdminApi
+from node.cli.arguments import duration_option, parse_object_path
+from node.cli.client import RequestFailed
+from node.cli.declare.bucket_settings import BucketClient
+from node.cli.public_urls import build_object_path, warn_if_local
+from node.cli.terminal_output import print_line
+
+_DEFAULT_PORTS = {"http": ":80", "https": ":443"}
+
+
+def share_object(
+    api: AdminApi,
+    path: Annotated[
+        str, typer.Argument(metavar="BUCKET/KEY", help="The object, such as photos/cat.jpg.")
+    ],
+    expires: Annotated[
+        int, duration_option(help="How long the link works: at most 7d.", longest="7d")
+    ] = 86400,
+) -> None:
+    """Print a link with which anyone can download one object for a limited time.
+
+    The link is signed with your access key, and stops working early if that key is deleted or its secret key changes.
+    """
+    bucket, key = parse_object_path(path)
+    if not key or key.endswith("/"):
+        raise ConfigError(
+            f"a link leads to one object, such as {bucket}/{key}cat.jpg. To publish a whole bucket or folder, "
+            f"use `holdfast bucket public {shlex.quote(path)}`."
+        )
+    config = api.config
+    client = BucketClient(config)
+    if not client.has_object(bucket, key):
+        client.require_bucket(bucket)
+        raise RequestFailed(
+            f"the bucket {bucket} has no object {key}. Check its name, including upper and lower case"
+        )
+    base, now_s = urlsplit(config.public_s3), time.time()
+    # The signature covers the host as a browser sends it.
+    host = base.netloc.lower().removesuffix(_DEFAULT_PORTS[base.scheme])
+    target = presign(
+        "GET", host, base.path + build_object_path(bucket, key), (), config.user, config.password.value,
+        config.region, now_s, expires,
+    )  # fmt: skip
+    print_line(f"{base.scheme}://{host}{target}")
+    until = format_time(now_s + expires)
+    print_line(f"Anyone who has this link can download the object until {until}.", err=True)
+    warn_if_local(config.public_s3)
