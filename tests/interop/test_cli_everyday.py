@@ -1,4 +1,4 @@
-"""`holdfast bucket`, `group` and `key` against a real node, checked with boto3."""
+"""`holdfast bucket`, `user`, `group`, `policy` and `key` against a real node, checked with boto3."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ import subprocess
 import pytest
 from botocore.exceptions import ClientError
 
+from iam.model import BUILT_IN_POLICIES
 from node.cli.bucket_emptying import BATCH_VERSIONS
+from node.cli.policies import BUILT_IN
 from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
 from tests.servers.process import free_port
@@ -132,7 +134,89 @@ def test_force_does_not_bypass_object_lock(node):
     assert versions(node, "invoices") == ["held\t", "retained"]
 
 
-# ---- groups and keys -----------------------------------------------------------------------------------
+# ---- old versions --------------------------------------------------------------------------------------
+def rules(node, bucket):
+    found = node.s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+    return {rule["ID"]: rule for rule in found["Rules"]}, found[
+        "TransitionDefaultMinimumObjectSize"
+    ]
+
+
+def test_versioning_is_switched_on_and_off(node):
+    node.command("bucket", "create", "switched")
+    for state, status in (
+        ("off", None),
+        ("on", "Enabled"),
+        ("on", "Enabled"),
+        ("off", "Suspended"),
+    ):
+        node.command("bucket", "versioning", "switched", state)
+        assert node.s3.get_bucket_versioning(Bucket="switched").get("Status") == status
+        assert f" is {state}" in node.command("bucket", "versioning", "switched")
+
+
+def test_expire_sets_one_rule_and_keeps_the_others(node):
+    node.command("bucket", "create", "expiring")
+    narrow = {"And": {"Prefix": "007", "Tags": [{"Key": "true", "Value": "<a> & b"}]}}
+    others = [
+        {"ID": "1", "Status": "Disabled", "Filter": narrow, "Expiration": {"Days": 3}},
+        {
+            "ID": "soon",
+            "Status": "Enabled",
+            "Filter": {"Prefix": "a\rb"},
+            "NoncurrentVersionExpiration": {"NoncurrentDays": 1},
+        },
+    ]
+    node.s3.put_bucket_lifecycle_configuration(
+        Bucket="expiring",
+        LifecycleConfiguration={"Rules": others},
+        TransitionDefaultMinimumObjectSize="varies_by_storage_class",
+    )
+    before = rules(node, "expiring")
+    for path, age in (("expiring", "9d"), ("expiring", "48h"), ("expiring/logs", "30d")):
+        assert "versioning is off" in node.command("bucket", "expire", path, "--old-versions", age)
+    added = {
+        rule["Filter"]["Prefix"]: (rule["NoncurrentVersionExpiration"], rule["Expiration"])
+        for name, rule in rules(node, "expiring")[0].items()
+        if name not in before[0]
+    }
+    markers = {"ExpiredObjectDeleteMarker": True}
+    assert added == {
+        "": ({"NoncurrentDays": 2}, markers),
+        "logs/": ({"NoncurrentDays": 30}, markers),
+    }
+    assert "old versions in expiring/logs/ after 30 days" in node.command(
+        "bucket", "show", "expiring"
+    )
+    for path, age in (
+        ("expiring", "36h"),
+        ("expiring", "0d"),
+        ("expiring", "30"),
+        ("expiring/ a", "1d"),
+    ):
+        node.command("bucket", "expire", path, "--old-versions", age, code=2)
+    node.command("bucket", "expire", "expiring/logs", "--old-versions", "never")
+    assert "rule soon" in node.command("bucket", "expire", "expiring", "--old-versions", "never")
+    assert rules(node, "expiring") == before
+
+
+def test_expire_needs_confirmation_if_it_endangers_versions(node):
+    node.command("bucket", "create", "edited", "--versioning")
+    for _ in range(2):
+        node.s3.put_object(Bucket="edited", Key="a", Body=b"1")
+    expire = ("bucket", "expire", "edited", "--old-versions")
+    assert "1 old version " in node.command(*expire, "30d", code=1)
+    with pytest.raises(ClientError):
+        rules(node, "edited")
+    node.command(*expire, "30d", "--yes")
+    node.command(*expire, "31d")
+    node.command(*expire, "30d", code=1)
+    node.command(*expire, "never")
+    with pytest.raises(ClientError):
+        rules(node, "edited")
+
+
+# ---- users, groups and keys ----------------------------------------------------------------------------
 def may_write(client):
     try:
         client.put_object(Bucket="shared", Key="file", Body=b"")
@@ -169,6 +253,10 @@ def test_members_get_the_policies_of_their_group(node):
 @pytest.mark.parametrize(
     "words",
     [
+        ("user", "show", "nobody"),
+        ("user", "disable", "nobody"),
+        ("policy", "show", "nobody"),
+        ("key", "create", "nobody"),
         ("group", "members", "nobody"),
         ("group", "remove", "nobody"),
         ("group", "add-member", "nobody", "nobody"),
@@ -177,6 +265,31 @@ def test_members_get_the_policies_of_their_group(node):
 )
 def test_an_unknown_name_is_reported(node, words):
     assert "nobody" in node.command(*words, code=1)
+
+
+def test_a_disabled_user_is_refused_until_enabled(node):
+    node.command("user", "create", "c")
+    node.command("policy", "attach", "readonly", "c")
+    key = json.loads(node.command("key", "create", "c", "--json"))
+    client = node.client(keys=(key["access_key"], key["secret_key"]))
+    node.command("user", "disable", "c")
+    with pytest.raises(ClientError):
+        client.list_buckets()
+    shown = node.command("user", "show", "c")
+    assert all(word in shown for word in ("disabled", "readonly", key["access_key"]))
+    node.command("user", "enable", "c")
+    client.list_buckets()
+
+
+def test_a_policy_is_replaced_only_on_request(node):
+    for name in ("readonly", "writeonly"):
+        (node.servers.dir / name).write_text(node.command("policy", "show", name))
+    node.command("policy", "create", "own", "readonly")
+    assert "--replace" in node.command("policy", "create", "own", "writeonly", code=1)
+    assert node.command("policy", "show", "own") == node.command("policy", "show", "readonly")
+    node.command("policy", "create", "own", "writeonly", "--replace")
+    assert "s3:PutObject" in node.command("policy", "list").splitlines()[len(BUILT_IN) + 1]
+    assert BUILT_IN.keys() == BUILT_IN_POLICIES.keys()
 
 
 def test_a_key_has_a_name_and_an_expiry(node):
