@@ -149,6 +149,11 @@ def set_versioning(s3: Any, bucket: str, status: str) -> None:
 
 def check_access(page: Page) -> None:
     """Checks WCAG 2.2 AA with axe, and that the page is no wider than the window."""
+    # A dialog that is still fading in has too little contrast.
+    page.evaluate(
+        "Promise.allSettled([...document.querySelectorAll('dialog')]"
+        ".flatMap((each) => each.getAnimations()).map((each) => each.finished)).then(() => {})"
+    )
     found = (
         Axe()
         .run(page, options={"runOnly": RULES, "resultTypes": ["violations"]})

@@ -205,8 +205,9 @@ def test_folder_creation_prefix_search_and_previews(console: Page, bucket: str, 
     console.wait_for_url("**prefix=2026**")
     console.get_by_role("link", name=bucket, exact=True).click()
     expect(row(console, "2026/")).to_be_visible()
-    console.get_by_label("Find objects by prefix").fill("har")
-    console.get_by_label("Find objects by prefix").press("Enter")
+    console.get_by_label("Where to look").select_option("By prefix")
+    console.get_by_role("searchbox").fill("har")
+    console.get_by_role("searchbox").press("Enter")
     expect(row(console, "2026/")).to_be_hidden()
     console.get_by_role("link", name="harbour.png", exact=True).click()
     picture = console.get_by_alt_text("Preview of harbour.png")
@@ -240,8 +241,8 @@ def test_object_is_tagged_edited_and_shared(
     expect(panel.get_by_label("Value of the metadata entry")).to_have_value("Zoë")
     panel.get_by_role("button", name="Share").click()
     dialog = console.get_by_role("dialog", name="Share notes.txt")
-    dialog.get_by_role("button", name="Create presigned URL").click()
-    link = dialog.get_by_label("Presigned URL", exact=True).input_value()
+    dialog.get_by_role("button", name="Create link").click()
+    link = dialog.get_by_label("Link", exact=True).input_value()
     anonymous = console.context.browser.new_context()  # type: ignore[union-attr]
     assert anonymous.request.get(link).text() == "<b>bold</b>"
     anonymous.close()

@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from functools import partial
 from typing import Annotated
 
 from fastapi import APIRouter, Query, Request
@@ -18,15 +20,18 @@ from node.api.admin.access_control import AccessControl, Requester
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.s3.handlers.steps.gated_changes import READ_METHODS
 from node.api.s3.operations.table import OPERATIONS
-from node.api.s3.types import ResourceLevel
+from node.api.s3.types import Operation, ResourceLevel
 from node.base import limits
 from node.base.errors import CodedError
+from node.services.identity.callers import ANONYMOUS_CALLER
 
 _OPERATIONS = {
     row.name: row
     for row in OPERATIONS
     if row.level in (ResourceLevel.BUCKET, ResourceLevel.OBJECT) and not row.authorizes_itself
 }
+_DELETE = _OPERATIONS["DeleteObject"]
+_OPERATIONS["DeleteObjectVersion"] = replace(_DELETE, action=_DELETE.version_action)
 _MAX_OPERATIONS = 40
 _MAX_EXAMPLES = 100  # with more resource patterns, the answer counts as unknown
 _ANY_NAME = "any-name"
@@ -54,32 +59,35 @@ async def find_offered(
 ) -> set[str]:
     """Returns those of `operations` to offer for an object, or with `below` for the folder `key`.
 
-    For CreateBucket, `bucket` is "".
+    The bucket "" stands for any bucket, as far as the user's own policies tell.
     """
-    rows = [_OPERATIONS[name] for name in operations]
+    rows = {name: _OPERATIONS[name] for name in operations}
     if is_standby(services):
-        rows = [row for row in rows if row.method in READ_METHODS]
+        rows = {name: row for name, row in rows.items() if row.method in READ_METHODS}
     caller, data, deadline = requester.caller, services.data, get_request_deadline(request)
     if caller.is_root:
-        return {row.name for row in rows}
+        return set(rows)
     paths = {f"{bucket}/{key}"}
     if below or not bucket:
-        start = f"{bucket}/{key}" if bucket else ""
+        # Only whole folder names, or a user could spell out the names in the bucket policy letter by letter.
+        start = f"{bucket}/{key[: key.rfind('/') + 1]}" if bucket else ""
         policies = await data.list_policy_documents(caller, bucket, deadline=deadline)
         paths = {start + _ANY_NAME, *_make_example_paths(policies, start, caller.principal.name)}
 
-    async def is_offered(operation: str, level: ResourceLevel) -> bool:
-        names = {path.partition("/")[::2] for path in paths}
-        if level is ResourceLevel.BUCKET:
-            names = {(name, "") for name, _ in names}
+    might_allow = partial(data.might_allow, own_policies_only=not bucket, deadline=deadline)
+
+    async def is_offered(row: Operation) -> bool:
+        is_object = row.level is ResourceLevel.OBJECT
+        split = (path.partition("/") for path in paths)
+        names = {(name, (rest or _ANY_NAME) if is_object else "") for name, _, rest in split}
         if len(names) > _MAX_EXAMPLES:
             return True
         for name in sorted(names):
-            if await data.might_allow(request.scope, caller, operation, *name, deadline=deadline):
+            if await might_allow(request.scope, caller, row, *name):
                 return True
         return False
 
-    return {row.name for row in rows if await is_offered(row.name, row.level)}
+    return {name for name, row in rows.items() if await is_offered(row)}
 
 
 def _make_example_paths(policies: Iterable[str], start: str, user: str) -> Iterator[str]:
@@ -112,9 +120,19 @@ def add_permissions_route(
         operation: Annotated[list[str], Query(max_length=_MAX_OPERATIONS)],
         key: str = "",
         prefix: str = "",
+        anonymous: bool = False,
     ) -> Offered:
-        """Returns the S3 operations that the user may be allowed on the object `key`, or else below `prefix`."""
+        """Returns the S3 operations that the user may be allowed on the object `key`, or else below `prefix`.
+
+        With `anonymous`, it answers for a request without credentials, to a user who may read the bucket policy.
+        """
         requester = await access.authenticate(request)
+        if anonymous:
+            deadline = get_request_deadline(request)
+            await services.data.authorize(
+                request.scope, requester.caller, "GetBucketPolicy", bucket, deadline=deadline
+            )
+            requester = Requester(ANONYMOUS_CALLER, "")
         if unknown := set(operation) - _OPERATIONS.keys():
             raise CodedError("InvalidRequest", f"{min(unknown)[:100]} is not an S3 operation.")
         found = await find_offered(

@@ -40,6 +40,7 @@ from node.base.model.encryption import master_key_name
 from node.base.model.listings import ListRequest, ObjectListing
 from node.base.model.names import check_bucket_name, check_object_key
 from node.base.model.objects import MetadataEdit, ObjectReader
+from node.base.model.versions import NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.runtime.guard.shares import Share
@@ -193,27 +194,36 @@ class LocalS3Client:
         self,
         scope: Scope,
         caller: Caller,
-        operation: str,
+        row: Operation,
         bucket: str,
         key: str,
         *,
+        own_policies_only: bool = False,
         deadline: float,
     ) -> bool:
-        """Returns False if the operation would be denied, whatever its headers, its body and the object's tags."""
+        """Returns False if the operation would be denied, whatever its headers, its body and the object's tags.
+
+        With `own_policies_only`, the bucket need not exist.
+        """
         try:
-            request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
+            request = self._build_request(row.name, scope, caller, bucket, key, deadline=deadline)
         except CodedError:  # no such name can exist
             return False
-        row = _OPERATIONS[operation]
         request.is_forecast = True
         request.operation = replace(row, conditions=None)  # they are read from the body
         set_condition_keys(request)
         request.effect_keys = dict.fromkeys(_NOT_KNOWN_YET, UNREAD)
         authorizer = self.services.authorizer
+        version = NULL if row.action == row.version_action else ""
         try:
-            if not key:
+            if own_policies_only:
+                path = f"{bucket}/{key}" if key else bucket
+                await authorizer.authorize_without_bucket(request, row.action, path)
+            elif not key:
                 await request.authorize(row.action, bucket)
-            elif not await authorizer.may_read_object(request, row.action, bucket, key, "", None):
+            elif not await authorizer.may_read_object(
+                request, row.action, bucket, key, version, None
+            ):
                 rules = await authorizer.load_access_rules(request)
                 return rules.acls_enabled and row.action == "s3:GetObject"  # by an object's ACL
         except KeyNotRead:

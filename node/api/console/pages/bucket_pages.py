@@ -2,24 +2,53 @@
 
 from __future__ import annotations
 
+from typing import Any
 from urllib.parse import quote
 
 from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
 
+from iam import bucket_keys
 from iam.errors import AuthError
 from node.api.admin import models
+from node.api.admin.access_control import Requester
+from node.api.admin.routes.access_keys import may_create_bucket_key
 from node.api.admin.routes.buckets import list_visible_buckets
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console.object_routes import list_objects_page
-from node.api.console.offered_actions import find_offered
+from node.api.console.offered_actions import find_offered, is_standby
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
+from node.base import limits
 from node.base.errors import HoldfastError
 from node.base.model.copy_coverage import find_copy_gap
 from node.base.model.replication import REPLICATION
 
 NAVIGATION = (MenuEntry(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)
 _STATUS_TIMEOUT_S = 2.0  # the rest of the summary must still appear
+# The operations behind the buttons of the object browser, and those of the summary and the settings.
+_OF_TASKS = (
+    *("GetBucketPolicy", "PutBucketPolicy", "PutBucketVersioning"),
+    *("GetBucketLifecycleConfiguration", "PutBucketLifecycleConfiguration"),
+)
+_OF_OBJECTS = (
+    "GetObject",
+    "PutObject",
+    "DeleteObject",
+    "DeleteObjectVersion",
+    "ListObjectVersions",
+)
+_OF_SETTINGS = (
+    *(
+        "DeleteBucket",
+        "DeleteObject",
+        "DeleteObjectVersion",
+        "DeleteBucketPolicy",
+        "DeleteBucketWebsite",
+    ),
+    *("PutObjectLockConfiguration", "PutBucketEncryption", "PutBucketTagging", "PutBucketCors"),
+    *("PutBucketNotificationConfiguration", "PutBucketReplication", "PutBucketWebsite"),
+    *("PutBucketLogging", "PutPublicAccessBlock"),
+)
 
 
 async def _fetch_replication_status(
@@ -32,8 +61,43 @@ async def _fetch_replication_status(
         return models.ReplicationStatus(bucket=bucket, problem=f"the status is unknown ({error})")
 
 
+async def _may_create_key(
+    request: Request, services: RouteServices, requester: Requester, bucket: str
+) -> bool:
+    if requester.caller.is_root or is_standby(services):
+        return not is_standby(services)
+    soon = services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S
+    try:
+        allowed = await services.authorizer.authorize(
+            request.scope,
+            requester.caller,
+            "iam:CreateUser",
+            {"UserName": bucket_keys.build_user_name(bucket, bytes(4)), "Path": bucket_keys.PATH},
+            deadline=min(soon, get_request_deadline(request)),
+        )
+    except (AuthError, HoldfastError):  # without the identities, no key can be created either
+        return False
+    return may_create_bucket_key(allowed, bucket)
+
+
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
+
+    async def describe_actions(
+        request: Request, requester: Requester, bucket: str, more: tuple[str, ...], prefix: str = ""
+    ) -> dict[str, Any]:
+        """Returns the template values that say which actions a bucket's page offers."""
+        operations = (*_OF_TASKS, *more)
+        offered = await find_offered(
+            request, services, requester, operations, bucket, prefix, below=True
+        )
+        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
+        return {
+            "bucket": bucket,
+            "offered": sorted(offered),
+            "may_limit": may_limit and not is_standby(services),
+            "may_create_key": await _may_create_key(request, services, requester, bucket),
+        }
 
     @router.page_route("/buckets")
     async def buckets(request: Request, name: str = "", after: str = "") -> Response:
@@ -62,12 +126,17 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             if error.code != "AccessDenied":
                 raise
             # A policy may allow some prefixes only, so the page asks for a folder.
-            denied = pages.render(request, "objects.html", requester, bucket=bucket, first="null")
-            denied.status_code = 403
-            return denied
-        return pages.render(
-            request, "objects.html", requester, bucket=bucket, first=first.model_dump_json()
+            first = None
+        values = await describe_actions(request, requester, bucket, _OF_OBJECTS, prefix)
+        writes = ["PutObject"]
+        values["may_copy"] = bool(
+            await find_offered(request, services, requester, writes, "")
+            or await find_offered(request, services, requester, writes, bucket, below=True)
         )
+        listing = "null" if first is None else first.model_dump_json()
+        page = pages.render(request, "objects.html", requester, first=listing, **values)
+        page.status_code = 403 if first is None else 200
+        return page
 
     @router.page_route("/buckets/{bucket}/summary")
     async def summary(request: Request, bucket: str) -> Response:
@@ -93,8 +162,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             request,
             "summary.html",
             requester,
-            bucket=bucket,
-            may_limit=access.is_allowed(request, requester, "admin:SetBucketQuota"),
+            **await describe_actions(request, requester, bucket, _OF_SETTINGS),
             copy_gap=copy_gap,
             replication=replication,
             website_domain=services.settings.website_domain or "",
@@ -111,5 +179,5 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         await services.data.run_operation(
             request.scope, requester.caller, "HeadBucket", bucket, deadline=deadline
         )
-        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
-        return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)
+        values = await describe_actions(request, requester, bucket, _OF_SETTINGS)
+        return pages.render(request, "settings.html", requester, **values)

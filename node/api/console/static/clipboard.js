@@ -24,6 +24,14 @@ export function copyField(name, value) {
     event.clipboardData.setData("text/plain", value);
   };
   const field = h("input", { class: "mono", readonly: true, value: visible(value), "aria-label": name, onfocus: () => field.select(), oncopy });
+  return withCopyButton(name, field, value);
+}
+
+/** Like copyField, for several lines. */
+export const copyText = (name, value) =>
+  withCopyButton(name, h("textarea", { readonly: true, rows: value.split("\n").length, value, "aria-label": name }), value);
+
+function withCopyButton(name, field, value) {
   const press = async (event) => {
     const pressed = event.currentTarget;
     if (!(await copy(field, value))) return toast("The browser refused to copy. The text is selected, so copy it with the keyboard.");

@@ -7,19 +7,23 @@ import { visible } from "./escaping.js";
 import { bytes, local, when } from "./format.js";
 import { call, checkCurrent, ApiError, errorOf } from "./http.js";
 import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
+import { moveOrCopy, rename } from "./moving.js";
+import { offered, readOnly } from "./offered.js";
 import { describeLoss, predictLoss } from "./permanence.js";
 import { address, all, api, ifSet, LONG_MS, one, s3, x } from "./s3.js";
+import { share } from "./sharing.js";
 import { decodeText } from "./text.js";
 import { versionsOfKey } from "./versions.js";
 
 const TEXT_PREVIEW_BYTES = 256 << 10;
+const OPERATIONS = ["PutObject", "DeleteObject", "DeleteObjectVersion", "PutObjectTagging", "PutObjectRetention", "PutObjectLegalHold"];
 
-/** Opens the panel. `changed` is called when the listing must be reloaded. */
-export function showDetails(bucket, key, changed) {
+/** Opens the panel. `changed` is called when the listing must be reloaded. `mayCopy`: the user may write somewhere. */
+export function showDetails(bucket, key, changed, mayCopy) {
   const name = key.replace(/\/$/, "").split("/").at(-1) || key;
   const inside = h("div", {}, h("p", { class: "dim" }, "Loading…"));
   const panel = dialog(name, inside, { kind: "panel" });
-  const object = { bucket, key, name, changed, close: () => panel.close(), again: () => draw(object, inside) };
+  const object = { bucket, key, name, changed, mayCopy, close: () => panel.close(), again: () => draw(object, inside) };
   draw(object, inside);
   return panel;
 }
@@ -44,6 +48,8 @@ const actionHandler = (object, done, work) => async (event) => {
 
 async function draw(object, inside) {
   const { bucket, key, name } = object;
+  const publicUrl = call("GET", address(`${api(bucket)}/public-url`, { key })).then((found) => found.url, () => null);
+  const may = (object.may ??= await offered(bucket, OPERATIONS, { key }));
   let head;
   try {
     head = await s3(bucket, "HeadObject", { key });
@@ -70,17 +76,23 @@ async function draw(object, inside) {
     ["Version ID", version && h("code", {}, version)],
     ["Replication status", head["x-amz-replication-status"]?.toLowerCase()],
   ].filter(([, value]) => value);
+  const entry = { key, name, size };
+  const leaving = (work) => async () => (await work()) && (object.close(), object.changed());
+  const mayMove = object.mayCopy && may.has("DeleteObject");
   const bar = h(
     "div",
     { class: "bar" },
     h("a", { class: "button", href: url, download: true }, icon("download"), "Download"),
-    button("Share", () => share(object), { symbol: "link" }),
-    button("Delete", async () => {
-      if (await remove(bucket, [{ key, name }], object.changed)) (object.close(), object.changed());
-    }, { kind: "danger", symbol: "trash" }),
+    button("Share", () => share(bucket, entry), { symbol: "link" }),
+    mayMove && button("Rename", leaving(() => rename(bucket, entry)), { symbol: "text" }),
+    mayMove && button("Move", leaving(() => moveOrCopy("Move", bucket, "", [entry])), { symbol: "move" }),
+    object.mayCopy && button("Copy", leaving(() => moveOrCopy("Copy", bucket, "", [entry])), { symbol: "copy" }),
+    may.has("DeleteObject") && button("Delete", leaving(() => remove(bucket, [entry], object.changed)), { kind: "danger", symbol: "trash" }),
   );
+  const plain = await publicUrl;
   inside.replaceChildren(
     bar,
+    plain ? h("div", { class: "public-url" }, h("b", { "aria-hidden": "true" }, "Public URL"), copyField("Public URL", plain), h("span", { class: "hint" }, "Anyone can open this URL without logging in.")) : "",
     await preview(object, head["content-type"] ?? "", size) ?? "",
     h("dl", { class: "facts" }, properties.flatMap(([what, value]) => [h("dt", {}, what), h("dd", {}, value)])),
     lazySection("Metadata", () => metadata(object, head)),
@@ -130,31 +142,6 @@ async function preview({ bucket, key, name }, type, size) {
   return h("div", { class: "preview" }, h("pre", { tabindex: 0, "aria-label": `Preview of ${name}` }, text), rest);
 }
 
-// ---- sharing --------------------------------------------------------------------------------------------------------
-function share({ bucket, key, name }) {
-  const lasts = h("select", {}, [["1 hour", 3600], ["1 day", 86_400], ["7 days", 604_800]].map(([text, value]) => h("option", { value }, text)));
-  const save = h("input", { type: "checkbox" });
-  const result = h("div", { hidden: true });
-  const make = async (event) => {
-    event.preventDefault();
-    try {
-      const { url, expires_s } = await call("POST", `${api(bucket)}/links`, { key, expires_s: Number(lasts.value), save: save.checked });
-      result.replaceChildren(copyField("Presigned URL", url), h("p", { class: "hint" }, `Anyone with this URL can read the object until ${local(expires_s)}, or until your credentials expire or are revoked.`));
-      result.hidden = false;
-      result.querySelector("input").focus();
-    } catch (error) {
-      showError(error);
-    }
-  };
-  dialog(`Share ${name}`, h(
-    "form", { class: "stack", onsubmit: make },
-    h("label", {}, "Expires after", lasts),
-    h("label", { class: "check" }, save, "Download the object instead of displaying it"),
-    result,
-    h("div", { class: "choices" }, h("button", {}, "Create presigned URL")),
-  ));
-}
-
 // ---- metadata and tags: key-value pairs ----------- -----------------------------------------------------------------
 /** Returns {element, read}. `read` returns a Map, or null if the user changed nothing. `fold` normalizes names. */
 function pairEditor(given, what, fold = (name) => name) {
@@ -181,7 +168,10 @@ function pairEditor(given, what, fold = (name) => name) {
   return { element: h("div", { class: "stack" }, rows, h("p", {}, more)), read };
 }
 
-const saveForm = (object, done, work, ...fields) => h("form", { class: "stack", onsubmit: actionHandler(object, done, work) }, fields, h("div", { class: "choices" }, h("button", { class: "small" }, "Save")));
+function saveForm(object, operations, done, work, ...fields) {
+  const form = h("form", { class: "stack", onsubmit: actionHandler(object, done, work) }, fields, h("div", { class: "choices" }, h("button", { class: "small" }, "Save")));
+  return operations.some((each) => object.may.has(each)) ? form : readOnly(form);
+}
 
 /** Writes the object again with `changes`; the node keeps all its other properties. Returns false if the user cancels. */
 async function rewrite({ bucket, key }, changes) {
@@ -223,7 +213,7 @@ function metadata(object, head) {
       removed_metadata: [...stored.keys()].filter((name) => !wanted.has(name)),
     });
   };
-  return saveForm(object, "Metadata saved", save, h("label", {}, "Content type", type), edited.element);
+  return saveForm(object, ["PutObject"], "Metadata saved", save, h("label", {}, "Content type", type), edited.element);
 }
 
 async function tags(object) {
@@ -237,7 +227,7 @@ async function tags(object) {
     await checkCurrent(read, given);
     return s3(bucket, "PutObjectTagging", { key }, x("Tagging", x("TagSet", [...wanted].map(([name, value]) => x("Tag", x("Key", name), x("Value", value))))));
   };
-  return saveForm(object, "Tags saved", save, edited.element);
+  return saveForm(object, ["PutObjectTagging"], "Tags saved", save, edited.element);
 }
 
 // ---- retention ------------------------------------------------------------------------------------------------------------
@@ -252,7 +242,7 @@ async function objectLock(object) {
     for (const half of edited) if ((await half.save()) === false) return false;
     return edited.length > 0 || unchanged();
   };
-  return saveForm(object, "Saved", save, elements);
+  return saveForm(object, ["PutObjectRetention", "PutObjectLegalHold"], "Saved", save, elements);
 }
 
 async function retention({ bucket, key }) {
@@ -314,7 +304,7 @@ async function confirmRestore({ bucket, key }, version) {
 }
 
 function versionRow(object, { version, latest, gone, size, modified }) {
-  const { bucket, key } = object;
+  const { bucket, key, may } = object;
   const moment = local(modified);
   const restored = async () => (gone ? undelete(bucket, key, version) : (await confirmRestore(object, version)) && rewrite(object, { version }));
   const drop = async () => {
@@ -325,7 +315,7 @@ function versionRow(object, { version, latest, gone, size, modified }) {
     "li", {},
     h("span", {}, moment, " ", latest && h("span", { class: gone ? "badge warn" : "badge good" }, gone ? "deleted" : "current"), !latest && gone && h("span", { class: "badge" }, "deleted"), h("br"), h("small", {}, gone ? "" : bytes(size))),
     !gone && h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
-    (gone ? latest : !latest) && button(gone ? "Undo" : "Restore", actionHandler(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
-    !gone && button(`Delete the version of ${moment}`, actionHandler(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
+    (gone ? latest && may.has("DeleteObjectVersion") : !latest && may.has("PutObject")) && button(gone ? "Undo" : "Restore", actionHandler(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
+    !gone && may.has("DeleteObjectVersion") && button(`Delete the version of ${moment}`, actionHandler(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
   );
 }

@@ -13,8 +13,8 @@ const TRIES = 4;
 const REFUSALS_SHOWN = 100;
 const TEMPORARY = new Set(["SlowDown", "ServiceUnavailable", "InternalError", "OperationAborted", "NoAnswer"]);
 
-/** Repeats `request` after a temporary failure. Listings and deletions by version ID are safe to repeat. */
-async function withRetries(request) {
+/** Repeats `request` after a temporary failure. It must be safe to repeat, like a listing or a deletion by version ID. */
+export async function withRetries(request) {
   for (let attempt = 1; ; attempt++) {
     try {
       return await request();

@@ -1,17 +1,21 @@
 // The object browser. It shows one folder of any size, and keeps the folder and the open object in the URL.
 import { consoleUrl } from "./base.js";
+import { connectBucketTasks } from "./bucket_tasks.js";
 import { remove, undelete } from "./deleting.js";
 import { showDetails } from "./details.js";
 import { button, h, icon } from "./dom.js";
 import { visible } from "./escaping.js";
-import { bytes, count, local } from "./format.js";
+import { bytes, count, local, plural } from "./format.js";
 import { call, ApiError, csrfHeaders } from "./http.js";
 import { showError, dialog, clearErrors, toast } from "./messages.js";
+import { moveOrCopy, rename } from "./moving.js";
+import { offered, offeredOn } from "./offered.js";
 import { showPublicBadge } from "./public.js";
 import { address, api, LONG_MS } from "./s3.js";
+import { fromListing, listPage, MAX_RESULTS, Search } from "./searching.js";
+import { share } from "./sharing.js";
 import { markHeaders, nextOrder, parseOrder, sorted } from "./sorting.js";
 import { chooseFiles, onStored, upload } from "./uploads.js";
-import { versionPage } from "./versions.js";
 
 const $ = (id) => document.getElementById(id);
 const page = $("objects");
@@ -20,8 +24,12 @@ const ROW_PX = 40; // must match objects.css
 const SPARE_ROWS = 30; // rendered above and below the viewport
 const SORTED_ROWS = 10_000; // S3 lists by name only, so another order first loads this many entries
 const sortButtons = page.querySelectorAll("[data-sort]");
+const OPERATIONS = ["GetObject", "PutObject", "DeleteObject", "DeleteObjectVersion", "ListObjectVersions"];
+const mayCopy = "copies" in page.dataset; // the user may write somewhere
 
-let view = {}; // {prefix, begin, deleted, sort, open}, from the URL
+let may = offeredOn(page); // in this folder
+let search = null; // the Search whose results are listed
+let view = {}; // {prefix, begin, search, deleted, sort, open}, from the URL
 let listed = []; // {key, name, folder, size, modified, gone, version}, in S3's order
 let entries = []; // the same, in the chosen order
 let sortLimit = SORTED_ROWS;
@@ -35,7 +43,7 @@ let lastChosen = null; // the entry where a Shift-click range starts
 function viewFromUrl() {
   const query = new URLSearchParams(location.search);
   const param = (name) => query.get(name) ?? "";
-  return { prefix: param("prefix"), begin: param("begin"), deleted: query.has("deleted"), sort: parseOrder(param("sort")), open: param("open") };
+  return { prefix: param("prefix"), begin: param("begin"), search: param("search"), deleted: query.has("deleted"), sort: parseOrder(param("sort")), open: param("open") };
 }
 
 const urlOf = (change) => {
@@ -51,7 +59,8 @@ function navigate(change, { replace = false } = {}) {
 async function applyUrl(first) {
   const before = view;
   view = viewFromUrl();
-  const same = ["prefix", "begin", "deleted"].every((name) => before[name] === view[name]);
+  const same = ["prefix", "begin", "search", "deleted"].every((name) => before[name] === view[name]);
+  if (before.prefix !== view.prefix) updateOffered(before.prefix === undefined);
   if (!same || first) {
     drawHead();
     await reload(first);
@@ -63,15 +72,28 @@ async function applyUrl(first) {
   else document.querySelector("dialog.panel")?.close();
 }
 
+/** The server has rendered the answer for the first folder. */
+async function updateOffered(isKnown) {
+  const { prefix } = view;
+  const found = isKnown ? may : await offered(bucket, OPERATIONS, { prefix });
+  if (prefix !== view.prefix) return;
+  const changed = OPERATIONS.some((name) => found.has(name) !== may.has(name));
+  may = found;
+  for (const each of page.querySelectorAll("[data-needs]")) each.hidden = !may.has(each.dataset.needs);
+  if (changed) updateList();
+}
+
 function drawHead() {
   const levels = view.prefix.split("/").slice(0, -1);
   const link = (text, prefix, last) =>
-    h("a", { href: urlOf({ prefix, begin: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
+    h("a", { href: urlOf({ prefix, begin: "", search: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
   const parts = levels.map((name, at) => link(name || "(empty)", `${levels.slice(0, at + 1).join("/")}/`, at === levels.length - 1));
   const crumbs = [h("a", { href: consoleUrl("/buckets") }, "Buckets"), link(bucket, "", !levels.length), ...parts];
   $("crumbs").replaceChildren(...crumbs.flatMap((each, at) => (at ? [h("span", { "aria-hidden": "true" }, "/"), each] : [each])));
   document.title = `${visible(levels.at(-1) || bucket)} · Holdfast`;
-  $("search").elements.begin.value = view.begin;
+  const { text, mode } = $("search").elements;
+  text.value = view.search || view.begin;
+  if (text.value) mode.value = view.search ? "search" : "begin";
   $("deleted").checked = view.deleted;
   markHeaders(sortButtons, view.sort);
 }
@@ -79,30 +101,55 @@ function drawHead() {
 // ---- listing, loaded on demand ------------ ------------------------------------------------------------------
 const named = (key) => key.slice(view.prefix.length) || key;
 
-async function fetchPage(signal) {
-  const prefix = view.prefix + view.begin;
-  if (!view.deleted) {
-    const found = await call("GET", address(`${api(bucket)}/objects`, { prefix, after: next }), undefined, { signal });
-    return fromListing(found);
-  }
-  const found = await versionPage(bucket, { prefix, delimiter: "/", next }, signal);
+function toEntries(found) {
   next = found.next;
-  const folders = found.folders.map((key) => ({ key, name: named(key), folder: true }));
-  return [...folders, ...found.versions.filter((each) => each.latest).map((each) => ({ ...each, name: named(each.key) }))];
+  const objects = found.objects.filter((each) => view.deleted || each.key !== view.prefix); // the folder's marker object
+  return [...found.folders.map((key) => ({ key, folder: true })), ...objects].map(withName);
 }
 
-function fromListing(found) {
-  next = found.next_after;
-  const folders = found.prefixes.map((key) => ({ key, name: named(key), folder: true }));
-  const objects = found.objects.filter((each) => each.key !== view.prefix); // the folder's marker object
-  return [...folders, ...objects.map((each) => ({ key: each.key, name: named(each.key), size: each.size, modified: each.modified_s }))];
+const withName = (entry) => ({ ...entry, name: named(entry.key) });
+
+async function runSearch() {
+  const mine = (reading = new AbortController());
+  const show = () => {
+    if (reading !== mine) return;
+    const found = search.results.slice(listed.length).map(withName);
+    listed.push(...found);
+    if (found.length) updateList();
+    else drawSearchNotice(); // redrawing the rows could swallow a click
+  };
+  search = new Search(bucket, view, mine.signal, show);
+  updateList();
+  const error = await search.run().catch((caught) => caught);
+  if (reading !== mine) return;
+  show();
+  reading = null;
+  search.cancelled = mine.signal.aborted;
+  if (error && !search.cancelled) {
+    failure = error;
+    if (!asksForFolder()) showError(error);
+  }
+  updateList();
+}
+
+function drawSearchNotice() {
+  $("searching").hidden = !search || Boolean(failure);
+  if (!search) return;
+  $("cancel-search").hidden = !reading;
+  const found = `${plural(listed.length, "result")} among ${plural(search.searched, "object")}`;
+  let text = `Found ${found}.`;
+  if (reading) text = `Searching… ${found} so far.`;
+  else if (search.cancelled) text = `Cancelled after ${found}. There may be more.`;
+  else if (search.limited) text = `Only the first ${count(MAX_RESULTS)} results are shown. Type more of the name, or search in a subfolder.`;
+  $("searching").firstElementChild.textContent = text + (search.denied ? ` Skipped ${plural(search.denied, "folder")} that you may not list.` : "");
 }
 
 async function reload(first) {
   reading?.abort();
-  reading = null;
+  reading = search = null;
   [listed, entries, next, failure, chosen, sortLimit] = [[], [], null, null, new Map(), SORTED_ROWS];
-  if (first && !view.deleted && !view.begin) listed = fromListing(first);
+  if (view.search) return void runSearch();
+  if (first && !view.deleted && !view.begin) listed = toEntries(fromListing(first));
   else await loadNextPage(true);
   updateList();
 }
@@ -114,9 +161,9 @@ async function loadNextPage(begins = false) {
   if (reading || failure || (next === null && !begins)) return;
   const mine = (reading = new AbortController());
   try {
-    const found = await fetchPage(mine.signal);
+    const found = await listPage(bucket, { prefix: view.prefix + view.begin, delimiter: "/", deleted: view.deleted, next }, mine.signal);
     if (reading !== mine) return;
-    listed.push(...found);
+    listed.push(...toEntries(found));
   } catch (error) {
     if (reading !== mine) return;
     failure = error;
@@ -135,11 +182,14 @@ function row(entry, at) {
   const box = h("input", { type: "checkbox", "aria-label": `Select ${name}`, checked: chosen.has(key), onclick: (event) => choose(at, event) });
   const label = h("span", { title: name }, name);
   const link = folder
-    ? h("a", { class: "name folder", href: urlOf({ prefix: key, begin: "", open: "" }), "data-prefix": key }, icon("folder"), label)
+    ? h("a", { class: "name folder", href: urlOf({ prefix: key, begin: "", search: "", open: "" }), "data-prefix": key }, icon("folder"), label)
     : h("a", { class: "name", href: urlOf({ open: key }), "data-open": key }, icon(kindOf(name)), label, gone && h("span", { class: "badge warn" }, "deleted"));
   const act = gone
-    ? button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
-    : !folder && h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download"));
+    ? may.has("DeleteObjectVersion") && button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
+    : !folder && may.has("GetObject") && [
+      button(`Share ${name}`, () => share(bucket, entry), { kind: "bare small", symbol: "link", alone: true }),
+      h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download")),
+    ];
   return h(
     "tr",
     { "aria-rowindex": at + 2, "aria-selected": String(chosen.has(key)), class: gone && "gone" },
@@ -185,18 +235,25 @@ function drawSortNotice() {
   $("sort-more").hidden = loads || Boolean(failure);
 }
 
+function describeEmpty() {
+  if (search) return search.cancelled ? "Nothing was found before you cancelled." : `No name in this folder or below it contains “${visible(view.search)}”.`;
+  if (view.begin) return "No objects match this prefix.";
+  return view.deleted || !may.has("PutObject") ? "No objects." : "No objects. Drop files here or choose Upload.";
+}
+
 function updateList() {
   entries = sorted(listed, view.sort);
   drawSortNotice();
+  drawSearchNotice();
   const some = entries.length > 0;
-  $("sum").textContent = some ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
+  $("sum").textContent = some && !search ? `${count(entries.length)}${next === null ? "" : "+"} shown` : "";
   $("rows").closest("table").setAttribute("aria-rowcount", next === null ? entries.length + 1 : -1);
   $("rows").closest("table").hidden = !some;
   $("empty").hidden = some || next !== null || Boolean(reading || failure);
-  $("empty").parentElement.hidden = !some && Boolean(failure);
+  $("empty").parentElement.hidden = !some && Boolean(failure || (search && reading));
   $("ask-folder").hidden = !asksForFolder();
   $("incomplete").hidden = !failure || asksForFolder();
-  $("empty").textContent = view.begin ? "No objects match this prefix." : view.deleted ? "No objects." : "No objects. Drop files here or choose Upload.";
+  $("empty").textContent = describeEmpty();
   drawRows(true);
   drawChosen();
 }
@@ -218,9 +275,26 @@ function drawChosen() {
   const rest = next !== null && chosen.size === entries.length ? " (this folder has more objects, which are not selected)" : "";
   $("chosen").hidden = !chosen.size;
   $("chosen-sum").textContent = `${count(chosen.size)} selected${size ? `, ${bytes(size)}` : ""}${rest}`;
+  const live = [...chosen.values()].filter((each) => !each.gone);
+  const [readable, single] = [live.length > 0 && may.has("GetObject"), chosen.size === 1];
+  const movable = readable && mayCopy && may.has("DeleteObject");
+  const shown = {
+    share: readable && single && !live[0].folder, rename: movable && single && may.has("PutObject"), move: movable, copy: readable && mayCopy,
+    delete: may.has("DeleteObject") || (view.deleted && may.has("DeleteObjectVersion")),
+  };
+  for (const [id, isShown] of Object.entries(shown)) $(id).hidden = !isShown;
   $("all").checked = chosen.size > 0 && chosen.size === entries.length;
   $("all").indeterminate = chosen.size > 0 && chosen.size < entries.length;
 }
+
+/** Returns the selection. Search results may include both a folder and something in it, which counts once. */
+function selection() {
+  const all = [...chosen.values()];
+  const folders = search ? all.filter((each) => each.folder) : [];
+  return all.filter((entry) => !folders.some((each) => each !== entry && entry.key.startsWith(each.key)));
+}
+
+const liveSelection = () => selection().filter((each) => !each.gone);
 
 $("all").addEventListener("change", (event) => {
   chosen = new Map(event.target.checked ? entries.map((entry) => [entry.key, entry]) : []);
@@ -233,7 +307,7 @@ $("clear").addEventListener("click", () => {
   drawChosen();
 });
 $("zip").addEventListener("click", async () => {
-  const there = [...chosen.values()].filter((each) => !each.gone);
+  const there = liveSelection();
   const keys = (folders) => there.filter((each) => Boolean(each.folder) === folders).map((each) => each.key);
   const wanted = JSON.stringify({ prefix: view.prefix, keys: keys(false), folders: keys(true) });
   const action = `${api(bucket)}/zip`;
@@ -255,8 +329,13 @@ $("zip").addEventListener("click", async () => {
   form.remove();
 });
 $("delete").addEventListener("click", async () => {
-  if (await remove(bucket, [...chosen.values()], reload, { purge: view.deleted })) reload();
+  if (await remove(bucket, selection(), reload, { purge: view.deleted })) reload();
 });
+$("share").addEventListener("click", () => share(bucket, liveSelection()[0]));
+$("rename").addEventListener("click", async () => (await rename(bucket, liveSelection()[0])) && reload());
+for (const action of ["Move", "Copy"]) {
+  $(action.toLowerCase()).addEventListener("click", async () => (await moveOrCopy(action, bucket, view.prefix, liveSelection())) && reload());
+}
 
 async function restore(entry) {
   try {
@@ -271,7 +350,7 @@ async function restore(entry) {
 // ---- details panel ------------------------------------------------------------------------------------------------
 function openDetails(key) {
   if (document.querySelector("dialog.panel")) return;
-  const panel = showDetails(bucket, key, () => reload());
+  const panel = showDetails(bucket, key, () => reload(), mayCopy);
   panel.addEventListener("close", () => view.open && navigate({ open: "" }));
 }
 
@@ -297,7 +376,7 @@ $("new-folder").addEventListener("click", () => {
     try {
       await createFolder(key);
       shown.close();
-      navigate({ prefix: key, begin: "", open: "" });
+      navigate({ prefix: key, begin: "", search: "", open: "" });
     } catch (error) {
       showError(error);
     }
@@ -314,6 +393,7 @@ for (const type of ["dragover", "drop", "dragleave"]) {
   addEventListener(type, (event) => {
     if (!event.dataTransfer?.types.includes("Files")) return;
     event.preventDefault();
+    if (!may.has("PutObject")) return;
     $("drop").hidden = type !== "dragover";
     if (type === "drop") upload(bucket, view.prefix, event.dataTransfer);
   });
@@ -327,26 +407,29 @@ page.addEventListener("click", (event) => {
   clearErrors();
   if (link.dataset.open !== undefined) navigate({ open: link.dataset.open });
   else {
-    navigate({ prefix: link.dataset.prefix, begin: "", open: "" });
+    navigate({ prefix: link.dataset.prefix, begin: "", search: "", open: "" });
     scrollTo(0, 0);
   }
 });
 let typing;
-const search = () => {
+const find = () => {
   clearTimeout(typing);
-  navigate({ begin: $("search").elements.begin.value, open: "" }, { replace: true });
+  const { text, mode } = $("search").elements;
+  navigate({ begin: "", search: "", [mode.value]: text.value, open: "" }, { replace: true });
 };
 $("search").addEventListener("input", () => {
   clearTimeout(typing);
-  typing = setTimeout(search, 250);
+  typing = setTimeout(find, 250);
 });
 $("search").addEventListener("submit", (event) => {
   event.preventDefault();
-  search();
+  if (search?.cancelled && view.search === event.target.elements.text.value) reload();
+  find();
 });
+$("cancel-search").addEventListener("click", () => reading?.abort());
 $("ask-folder").addEventListener("submit", (event) => {
   event.preventDefault();
-  navigate({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", open: "" });
+  navigate({ prefix: event.target.elements.folder.value.replace(/^\/+/, "").replace(/\/?$/, "/"), begin: "", search: "", open: "" });
 });
 for (const each of sortButtons) each.addEventListener("click", () => navigate({ sort: nextOrder(view.sort, each.dataset.sort) }, { replace: true }));
 $("sort-more").addEventListener("click", () => {
@@ -356,11 +439,13 @@ $("sort-more").addEventListener("click", () => {
 $("retry").addEventListener("click", () => {
   failure = null;
   clearErrors();
-  loadNextPage(true);
+  if (search) reload();
+  else loadNextPage(true);
 });
 $("deleted").addEventListener("change", (event) => navigate({ deleted: event.target.checked, open: "" }, { replace: true }));
 addEventListener("popstate", () => applyUrl());
 addEventListener("scroll", () => drawRows(), { passive: true });
 addEventListener("resize", () => drawRows());
+connectBucketTasks(bucket, () => view.prefix.slice(0, view.prefix.lastIndexOf("/") + 1));
 applyUrl(JSON.parse(page.dataset.first));
 showPublicBadge(bucket);

@@ -32,7 +32,7 @@ async function findSorted(bucket, keys, signal) {
 export const findExisting = async (bucket, keys, signal) => new Set(await findSorted(bucket, keys.toSorted(), signal).catch(() => []));
 
 /** Resolves to "replace", "skip" or "cancel" for the existing `keys`. `others` counts the files without a conflict. */
-export async function askToOverwrite(bucket, keys, others) {
+export async function askToOverwrite(bucket, keys, others, cancel = "Cancel upload") {
   const prediction = await predictLoss(bucket, keys);
   const single = keys.length === 1;
   return new Promise((resolve) => {
@@ -41,7 +41,7 @@ export async function askToOverwrite(bucket, keys, others) {
       answer = value;
       shown.close();
     }, { kind });
-    const safe = [choice("Cancel upload", "cancel", "quiet"), others > 0 && choice("Skip existing", "skip", "quiet")].filter(Boolean);
+    const safe = [choice(cancel, "cancel", "quiet"), others > 0 && choice("Skip existing", "skip", "quiet")].filter(Boolean);
     const shown = dialog(single ? "Replace the existing object?" : `Replace ${count(keys.length)} existing objects?`, [
       h("ul", { class: "names" }, keys.slice(0, NAMES_SHOWN).map((key) => h("li", {}, key)), keys.length > NAMES_SHOWN && h("li", { class: "dim" }, `and ${count(keys.length - NAMES_SHOWN)} more`)),
       h("p", {}, describeLoss(prediction, "replaced")),

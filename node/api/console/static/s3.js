@@ -25,6 +25,17 @@ export const ifSet = (reading) => reading.catch((error) => {
   throw error;
 });
 
+// S3 returns this setting as a header, and resets it if a PUT does not repeat it.
+const KEPT_HEADER = "x-amz-transition-default-minimum-object-size";
+
+/** Returns {content, headers}; `content` is undefined if the setting is not configured. */
+export async function fetchSetting(bucket, operation) {
+  const headers = {};
+  const onheaders = (found) => found.has(KEPT_HEADER) && (headers[KEPT_HEADER] = found.get(KEPT_HEADER));
+  const content = await ifSet(call("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
+  return { content, headers };
+}
+
 // ---- building and parsing XML ----------------------- ----------------------------------------------------
 class Markup {
   constructor(text) {
@@ -39,6 +50,10 @@ export function x(name, ...children) {
   const inside = children.flat(Infinity).filter((each) => each !== undefined && each !== null && each !== false);
   return new Markup(`<${name}>${inside.map((each) => (each instanceof Markup ? each.text : escaped(each))).join("")}</${name}>`);
 }
+
+/** Builds the element that `parse` has read as `node`. */
+export const fromTree = (name, node) =>
+  x(name, typeof node === "string" ? node : Object.entries(node).map(([child, nodes]) => nodes.map((each) => fromTree(child, each))));
 
 /** Parses XML into a tree: text for a leaf, otherwise {name: [children]}. Throws if it is malformed. */
 export function parse(text) {

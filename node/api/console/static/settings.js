@@ -5,13 +5,15 @@ import { emptyBucket } from "./emptying.js";
 import { newRule, ruleFields } from "./fields.js";
 import { call, checkCurrent, ApiError } from "./http.js";
 import { showError, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
+import { offeredOn, readOnly } from "./offered.js";
 import { showPublicBadge } from "./public.js";
 import { quotaFields, readQuota } from "./quota.js";
-import { api, ifSet, parse, pretty, s3 } from "./s3.js";
+import { api, fetchSetting, parse, pretty, s3 } from "./s3.js";
 import { FORMS, IMPLIED, POLICIES } from "./settings_forms.js";
 
 const page = document.getElementById("settings");
 const bucket = page.dataset.bucket;
+const may = offeredOn(page);
 const VIEWS = {
   "": ["General", ["versioning", "lock", "encryption", quota, "tags", emptyBucketCard, deleteBucket]],
   access: ["Permissions", [policy, "block", "cors"]],
@@ -80,17 +82,6 @@ const saveHandler = (again, work) => async (event) => {
   }
 };
 
-// S3 returns this setting as a header, and resets it if a PUT does not repeat it.
-const KEPT_HEADER = "x-amz-transition-default-minimum-object-size";
-
-/** Returns {content, headers}; `content` is undefined if the setting is not configured. */
-async function fetchSetting(operation) {
-  const headers = {};
-  const onheaders = (found) => found.has(KEPT_HEADER) && (headers[KEPT_HEADER] = found.get(KEPT_HEADER));
-  const content = await ifSet(call("POST", `${api(bucket)}/operations/Get${operation}`, undefined, { onheaders }));
-  return { content, headers };
-}
-
 // ---- settings with a form and an XML editor -------------------------------------------------------------------------
 /** Returns a text that is equal for two trees with the same meaning. */
 function canonicalForm(node) {
@@ -115,10 +106,12 @@ function setting(name) {
   let asDocument = false;
 
   return card(title, about, async (again, corner) => {
-    const [found, context] = await Promise.all([fetchSetting(operation), form.context?.()]);
+    const [found, context] = await Promise.all([fetchSetting(bucket, operation), form.context?.()]);
     const tree = found.content === undefined ? undefined : parse(found.content);
     const fits = tree === undefined || canonicalForm(parse(write(read(tree))?.text ?? "<None/>")) === canonicalForm(tree);
-    const removable = !keeps && !empties;
+    const editable = may.has(`Put${operation}`);
+    // Only a website needs another permission to be deleted than to be saved.
+    const removable = !keeps && !empties && (name !== "website" || may.has("DeleteBucketWebsite"));
 
     /** Stores a document, or deletes the setting if `text` is undefined. */
     const store = async (text) => {
@@ -129,7 +122,7 @@ function setting(name) {
         const warning = form.warning?.(tree, wanted);
         if (warning && !(await confirmAction(warning))) return false;
       }
-      await checkCurrent(() => fetchSetting(operation), found);
+      await checkCurrent(() => fetchSetting(bucket, operation), found);
       return text === undefined ? s3(bucket, `Delete${deletes}`) : s3(bucket, `Put${operation}`, {}, text, { headers: found.headers });
     };
     const toggle = () => {
@@ -138,10 +131,11 @@ function setting(name) {
     };
     corner.replaceChildren(
       tree ? "" : h("span", { class: "badge" }, "Not configured"),
-      fits ? button(asDocument ? "Edit in form" : "Edit XML", toggle, { kind: "bare small" }) : h("span", { class: "badge" }, "XML only"),
+      fits ? button(`${editable ? "Edit" : "Show"} ${asDocument ? "in form" : "XML"}`, toggle, { kind: "bare small" }) : h("span", { class: "badge" }, "XML only"),
     );
     const { elements, save } = asDocument || !fits ? documentEditor(title, found.content, store) : rulesEditor(form, read(tree), context, store);
-    return h("form", { onsubmit: saveHandler(again, save) }, elements, choices(again, tree !== undefined && removable && (() => store(undefined))));
+    const shown = h("form", { onsubmit: saveHandler(again, save) }, elements, choices(again, tree !== undefined && removable && (() => store(undefined))));
+    return editable ? shown : readOnly(shown);
   });
 }
 
@@ -180,7 +174,7 @@ const choices = (again, drop) => h(
 // ---- settings that are not S3 XML documents --------- ------------------------------------------------------------------
 function policy() {
   return card("Bucket policy", "Grants or denies access in addition to IAM policies. It does not restrict the root user.", async (again, corner) => {
-    const read = () => fetchSetting("BucketPolicy");
+    const read = () => fetchSetting(bucket, "BucketPolicy");
     const found = await read();
     const text = found.content && JSON.stringify(found.content, null, 2);
     corner.replaceChildren(text ? "" : h("span", { class: "badge" }, "Not configured"));
@@ -204,7 +198,8 @@ function policy() {
       await checkCurrent(read, found);
       return s3(bucket, "PutBucketPolicy", {}, area.value, { type: "application/json" });
     };
-    return h("form", { class: "stack", onsubmit: saveHandler(again, save) }, h("label", {}, "Template", template), area, choices(again, text && drop));
+    if (!may.has("PutBucketPolicy")) return readOnly(h("form", {}, text && area));
+    return h("form", { class: "stack", onsubmit: saveHandler(again, save) }, h("label", {}, "Template", template), area, choices(again, text && may.has("DeleteBucketPolicy") && drop));
   });
 }
 
@@ -227,11 +222,13 @@ function quota() {
 }
 
 function emptyBucketCard() {
+  if (!may.has("DeleteObject") && !may.has("DeleteObjectVersion")) return "";
   const about = "Permanently deletes all objects, versions, delete markers and incomplete multipart uploads.";
   return card("Empty bucket", about, async () => button("Empty this bucket", () => emptyBucket(bucket), { kind: "danger", symbol: "trash" }));
 }
 
 function deleteBucket() {
+  if (!may.has("DeleteBucket")) return "";
   const go = async () => {
     const text = "The bucket must be empty. It is permanently deleted with all its settings.";
     if (!(await confirmAction({ title: `Delete the bucket ${bucket}?`, text, typed: bucket, action: "Delete bucket" }))) return;

@@ -1,9 +1,11 @@
 // The bucket summary. Each row reads its own setting, so a denied or failed read affects only that row.
 import { consoleUrl } from "./base.js";
+import { connectBucketTasks } from "./bucket_tasks.js";
 import { button, h } from "./dom.js";
 import { emptyBucket } from "./emptying.js";
 import { bytes, count, plural, when } from "./format.js";
 import { call, ApiError } from "./http.js";
+import { offeredOn } from "./offered.js";
 import { showPublicBadge } from "./public.js";
 import { all, api, ifSet, one, s3 } from "./s3.js";
 import { FORMS } from "./settings_forms.js";
@@ -11,6 +13,7 @@ import { FORMS } from "./settings_forms.js";
 const page = document.getElementById("summary");
 const { bucket } = page.dataset;
 const home = consoleUrl(`/buckets/${encodeURIComponent(bucket)}`);
+const may = offeredOn(page);
 const LINES_SHOWN = 5;
 
 const badge = (text, kind = "") => h("span", { class: `badge ${kind}` }, text);
@@ -144,6 +147,7 @@ async function tags() {
 // ---- layout ------------------------------------------------------------------------------------------------------------
 /** Returns the address of a card on the settings page. */
 const setting = (view, title) => `${home}/settings${view && `?view=${view}`}#s-${title.replace(/\W/g, "")}`;
+const form = (view, name) => may.has(`Put${FORMS[name].operation}`) && setting(view, FORMS[name].title);
 
 // Each row is [name, the function that returns its value, the address where it is changed].
 const SECTIONS = {
@@ -153,25 +157,25 @@ const SECTIONS = {
     ["Quota", quota, "limits" in page.dataset && setting("", "Quota")],
     ["Created", async () => when((await facts()).created_s)],
     ["Owner", async () => (await facts()).owner],
-    ["Tags", tags, setting("", FORMS.tags.title)],
+    ["Tags", tags, form("", "tags")],
   ],
   Access: [
-    ["Public access", publicAccess, setting("access", "Bucket policy")],
-    ["Bucket policy", policy, setting("access", "Bucket policy")],
-    ["Block Public Access", publicAccessBlock, setting("access", FORMS.block.title)],
-    ["CORS", cors, setting("access", FORMS.cors.title)],
-    ["Website", website, setting("site", FORMS.website.title)],
+    ["Public access", publicAccess, may.has("PutBucketPolicy") && setting("access", "Bucket policy")],
+    ["Bucket policy", policy, may.has("PutBucketPolicy") && setting("access", "Bucket policy")],
+    ["Block Public Access", publicAccessBlock, form("access", "block")],
+    ["CORS", cors, form("access", "cors")],
+    ["Website", website, form("site", "website")],
   ],
   "Data protection": [
-    ["Versioning", versioning, setting("", FORMS.versioning.title)],
-    ["Object Lock", objectLock, setting("", FORMS.lock.title)],
-    ["Default encryption", encryption, setting("", FORMS.encryption.title)],
-    ["Replication", replication, setting("copies", FORMS.replication.title)],
+    ["Versioning", versioning, form("", "versioning")],
+    ["Object Lock", objectLock, form("", "lock")],
+    ["Default encryption", encryption, form("", "encryption")],
+    ["Replication", replication, form("copies", "replication")],
   ],
   Management: [
-    ["Lifecycle", lifecycle, setting("lifecycle", FORMS.lifecycle.title)],
-    ["Notifications", notifications, setting("copies", FORMS.events.title)],
-    ["Access logs", logging, setting("site", FORMS.logging.title)],
+    ["Lifecycle", lifecycle, form("lifecycle", "lifecycle")],
+    ["Notifications", notifications, form("copies", "events")],
+    ["Access logs", logging, form("site", "logging")],
   ],
 };
 
@@ -198,7 +202,8 @@ function draw() {
     h("section", { class: "card", "aria-labelledby": `section-${at}` }, h("h2", { id: `section-${at}` }, title), h("table", {}, h("tbody", {}, rows.map(row))))));
 }
 
-document.getElementById("empty-bucket").addEventListener("click", async () => (await emptyBucket(bucket)) && draw());
+document.getElementById("empty-bucket")?.addEventListener("click", async () => (await emptyBucket(bucket)) && draw());
 addEventListener("pageshow", (event) => event.persisted && draw()); // Back after an edit must not show the old state
+connectBucketTasks(bucket, () => "", draw);
 draw();
 showPublicBadge(bucket);

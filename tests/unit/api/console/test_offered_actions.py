@@ -8,7 +8,9 @@ from typing import Any
 import httpx
 import pytest
 
+from node.base.model.standby import Role
 from tests.fakes.console_server import Console
+from tests.fakes.standby_status import make_status
 from tests.unit.api.console.users import allow, user
 
 ARN = "arn:aws:s3:::photos"
@@ -110,3 +112,19 @@ async def test_only_a_public_object_has_a_plain_url(console: Console) -> None:
     block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>"
     await root.post("/api/buckets/photos/operations/PutPublicAccessBlock", content=block)
     assert await url_path("pub/a") is None
+
+
+async def test_a_folder_in_the_bucket_policy_cannot_be_spelled_out(console: Console) -> None:
+    await set_policy(console, allow("s3:GetObject", f"{ARN}/secret/*", Principal="*"))
+    ann = await user(console, "ann")
+    assert await offered(ann, prefix="sec") == await offered(ann, prefix="xyz")
+
+
+async def test_a_standby_offers_no_change_even_to_root(console: Console) -> None:
+    console.view.link = make_status(Role.STANDBY)
+    root = await console.logged_in()
+    assert await offered(root) == ["GetObject"]
+    for path in ("", "/photos", "/photos/summary", "/photos/settings"):
+        page = (await root.get(f"/buckets{path}")).text
+        for mark in ("Create bucket", "Empty bucket", "data-task", "data-limits", "data-copies"):
+            assert mark not in page, path
