@@ -16,12 +16,14 @@ same endpoint as `s3` clients.
 
 An IAM action requires the permission `iam:` followed by its name. Creating a resource with tags also requires the
 tagging permission, such as `iam:TagUser`. Changing a name or path requires the permission on both the old and the new
-ARN. Required parameters are in bold.
+ARN. Required parameters are in bold, with two exceptions for `RoleArn`. `AssumeRoleWithWebIdentity` needs none if a
+[claim names the policies](../deploy/openid.md#policies). In [MinIO mode](../minio/compatibility.md), `AssumeRole` needs
+neither it nor `RoleSessionName`, and then returns temporary credentials with the caller's own permissions.
 
 An action that is not in the tables, such as `CreateSAMLProvider` or `UploadServerCertificate`, returns `InvalidAction`.
 A request with a parameter from the last column returns 501 `NotImplemented`.
 
-Users have no console passwords, which AWS calls login profiles: they sign in to the console with an access key.
+Users have no console passwords, which AWS calls login profiles: they log in to the console with an access key.
 `GetLoginProfile` and `DeleteLoginProfile` are listed because tools call them before they delete a user. Both return
 `NoSuchEntity`, as AWS does for a user without a password.
 
@@ -31,6 +33,7 @@ not generate a QR code. Each code can be used once.
 _POLICIES = """\
 ## Built-in policies
 
+These policies apply to all buckets of the account. For a single bucket, [create a bucket key](../buckets/keys.md).
 Two names in one table row are the same policy, and an `iam:PolicyARN` condition on one matches both.
 """
 _ALIASES = """\

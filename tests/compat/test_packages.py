@@ -30,7 +30,7 @@ from tests.unit.project.documents import ROOT
 
 pytestmark = pytest.mark.timeout(900)
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-MANUAL = "docs/deploy/cluster.md"
+MANUAL = ("docs/start/install.md", "docs/deploy/cluster.md")
 # Compiling every dependency and compressing well would double the time of these tests.
 QUICKLY = {"PIP_COMPILE": "false", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
@@ -223,7 +223,7 @@ def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) ->
 
 def documented_arguments(program: str) -> list[str]:
     """Returns the arguments of the manual's command that installs Holdfast with this program."""
-    lines = documents.read_document(MANUAL).splitlines()
+    lines = "".join(map(documents.read_document, MANUAL)).splitlines()
     (line,) = (each for each in lines if each.startswith(f"{program} ") and " install " in each)
     return shlex.split(line, comments=True)[1:]
 

@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -68,6 +69,16 @@ def commands(program: str) -> list[list[str]]:
     return found
 
 
+def transcript_commands() -> list[list[str]]:
+    """Returns the arguments, up to a pipe or a redirection, of every `$ holdfast` in a transcript."""
+    found = []
+    for block in blocks("console"):
+        for text in re.findall(r"^\$ (?:sudo )?holdfast ((?:.*\\\n)*.*)", block.text, re.M):
+            (words,) = lines(text.replace("\\\n", " "))
+            found.append(list(takewhile(lambda word: word[:1] not in tuple("|;&<>"), words)))
+    return found
+
+
 def test_documented_holdfast_commands_parse(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -81,7 +92,7 @@ def test_documented_holdfast_commands_parse(
     monkeypatch.chdir(tmp_path)
     (scenario,) = (block for block in blocks("toml") if "[[fault]]" in block.text)
     Path("my-scenario.toml").write_text(scenario.text)
-    found = commands("holdfast")
+    found = commands("holdfast") + transcript_commands()
     assert len(found) > 50
     command_line: Any = typer.main.get_command(app)
     empty(command_line, "")
@@ -148,8 +159,10 @@ def test_documented_python_modules_and_options_exist() -> None:
 
 
 def test_the_python_examples_run(capsys: pytest.CaptureFixture[str]) -> None:
+    # This one takes its endpoint from the environment. tests/cluster/test_first_guides.py runs it.
+    tutorial = documents.parse_blocks(documents.read_document("docs/start/tutorial.md"))
     with serve_s3(S3TestServer(FakeSettings())) as world:
-        for block in blocks("python"):
+        for block in (each for each in blocks("python") if each not in tutorial):
             text = block.text.replace("127.0.0.1:9000", f"127.0.0.1:{world.port}")
             text = text.replace('key_id="..."', f'key_id="{KEY}"')
             text = text.replace('access_key="..."', f'access_key="{ROOT_SECRET}"')
