@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import os
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, wraps
@@ -13,7 +14,6 @@ from urllib.parse import quote
 import typer
 from msgspec import Struct
 
-from node.base.config.sources import get_os_environ
 from node.base.limits import ADMIN_PAGE
 from node.cli.client import (
     AdminClient,
@@ -53,7 +53,7 @@ class AdminApi:
     @cached_property
     def config(self) -> ClientConfig:
         """Read once, because the local node's credentials cannot be found while it restarts."""
-        return load_client_config(get_os_environ(), endpoint=self.endpoint, console=self.console)
+        return load_client_config(os.environ, endpoint=self.endpoint, console=self.console)
 
     def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> object:
         """Returns the JSON as the node sent it. Raises RequestFailed or InvalidConfig."""

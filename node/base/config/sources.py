@@ -1,7 +1,8 @@
 """Resolves each setting from flags, the environment, the configuration file and defaults, in that precedence.
 
 On a node that is started the MinIO way, MinIO's arguments and variables rank just above the defaults.
-No other module reads the environment. Problems are collected, not raised, and node.base.config.settings reports them.
+Other modules get the environment from here, except commands that must start quickly.
+Problems are collected, not raised, and node.base.config.settings reports them.
 """
 
 from __future__ import annotations
@@ -287,9 +288,10 @@ def _suggest_closest_name(name: str, known: Collection[str]) -> str:
 
     words = split(name)
     # Only secrets have a variable for their file, but other paths are often given that ending.
-    if words[-1] in ("FILE", "PATH") and not any(rank(each)[0] for each in known):
-        words.pop()
-    return f"did you mean {max(sorted(known), key=rank)}?"
+    is_file = words[-1] in ("FILE", "PATH") and not any(rank(each)[0] for each in known)
+    words = words[:-1] if is_file else words
+    best = max(sorted(known), key=rank)
+    return f"did you mean {f'{best}_FILE' if is_file and f'{best}_FILE' in known else best}?"
 
 
 def _is_same_word(given: str, known: str) -> bool:

@@ -42,6 +42,15 @@ def test_credentials_are_shown_until_a_start_has_formatted_the_drives():
     assert password not in format_banner(later, "1", [Geometry(k=1, n=1)], [["data"]])
 
 
+def test_settings_in_a_drives_file_are_reported_unless_they_apply(tmp_path):
+    mark_formatted(serve("data"))
+    with (tmp_path / "data/holdfast.env").open("a") as file:
+        file.write("HOLDFAST_REGION=eu-west-1\n")
+    assert any("no effect: HOLDFAST_REGION." in each for each in serve("data").settings.warnings)
+    sourced = serve("data", HOLDFAST_REGION="eu-west-1")
+    assert not any("no effect" in each for each in sourced.settings.warnings)
+
+
 def test_a_lost_or_damaged_copy_does_not_lose_the_credentials(tmp_path):
     first = mark_formatted(serve("disk{1...4}"))
     (tmp_path / "disk1/holdfast.env").unlink()

@@ -151,6 +151,13 @@ def test_unusable_passphrases_are_refused(data):
         read_passphrase(Path("passphrase"), is_new=True)
 
 
+def test_white_space_around_the_passphrase_does_not_prevent_a_restore():
+    Path("passphrase").write_text(f"\n {PASSPHRASE} \t\r\n \n", "utf-8-sig")
+    assert encryption.decrypt_file(FILE.read_bytes(), lambda: read_passphrase(Path("passphrase")))
+    padded = encryption.encrypt_file(BACKUP, "id", f"{PASSPHRASE} ", os.urandom)
+    assert encryption.decrypt_file(padded, lambda: PASSPHRASE) == BACKUP
+
+
 def test_a_new_passphrase_is_typed_twice():
     typed = [PASSPHRASE] * 3 + ["a typing error"]
     with mock.patch("sys.stdin"), mock.patch("getpass.getpass", side_effect=typed):

@@ -164,6 +164,13 @@ def test_config_shows_origins_and_hides_secrets() -> None:
     assert "long-enough" not in done.stdout
 
 
+def test_config_checks_the_file_of_a_single_node(tmp_path) -> None:
+    (file := tmp_path / "holdfast.toml").write_text('region = "eu-west-1"')
+    done = run("config", "--config", str(file))
+    assert done.exit_code == 0 and "eu-west-1" in done.stdout
+    assert isinstance(run("config", HOLDFAST_NODE="node1:9002").exception, InvalidConfig)
+
+
 def test_config_shows_invalid_values() -> None:
     done = run("config", HOLDFAST_PARITY="99", **ROOT)
     assert isinstance(done.exception, InvalidConfig)
