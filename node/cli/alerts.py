@@ -15,7 +15,9 @@ _TIMEOUT_S = 70.0  # longer than the node waits for a target
 
 
 def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
-    """Make a node send a test message to each target in its HOLDFAST_ALERT_URLS. Exits with code 1 if any fails.
+    """Send a test message to each alert target.
+
+    The targets are the URLs in the node's HOLDFAST_ALERT_URLS. Exits with code 1 if any fails.
 
     Targets are named by their position and scheme, because URLs contain passwords. Any node of a cluster can become
     the sender, so test each one with --endpoint. A failure stays in `holdfast status` until a message succeeds or the
@@ -30,6 +32,10 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
         for target in targets:
             result = f"failed: {target.error}" if target.error else "sent"
             print_line(f"target {target.name}: {result}")
+        if any(target.error for target in targets):
+            print_line("Correct the server, or HOLDFAST_ALERT_URLS and restart. Then test again.")
+        else:
+            print_line("Check that the test message has arrived. Real alerts take the same way.")
     raise typer.Exit(1 if any(target.error for target in targets) else 0)
 
 

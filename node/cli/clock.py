@@ -12,21 +12,28 @@ from node.base.model.quantities import format_duration
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.client import decode_response
+from node.cli.node_names import make_name_shortener
 from node.cli.terminal_output import print_line
 
 _KEEP_AGES_HELP = "The clock was behind ever since the store was created: make no object older."
 
 
 def _show_clock(api: AdminApi, as_json: AsJson = False) -> None:
-    """Show the trusted time, which lifecycle rules and retentions use, and the clock of each online node."""
+    """Show the trusted time and each node's clock.
+
+    Lifecycle rules and Object Lock use the trusted time. It does not follow a sudden jump of the system clock until you
+    confirm that, so that a wrong clock expires nothing early.
+    """
     response = api.request("GET", "/clock")
     if as_json:
         print_json(response)
         return
     status = decode_response(responses.ClockStatus, response)
-    _print_times(status)
+    _print_times(api, status)
     if status.jumped:
         print_line("The clock has jumped. Set it, or run `holdfast clock confirm` if it is right.")
+    else:
+        print_line("The clock has not jumped. There is nothing to do.")
 
 
 def _confirm_clock(
@@ -36,7 +43,7 @@ def _confirm_clock(
 ) -> None:
     """Confirm that the system clock is right after a jump. Objects and retentions that are then due expire."""
     before = api.fetch(responses.ClockStatus, "GET", "/clock")
-    _print_times(before)
+    _print_times(api, before)
     if before.jumped and not yes:
         _require_confirmation(before.system_s - before.trusted_s, keep_ages)
     wanted = {"time_s": before.system_s, "keep_ages": keep_ages}
@@ -66,10 +73,13 @@ def _require_confirmation(gap_s: float, keep_ages: bool) -> None:
     typer.confirm("Is the system clock right?", abort=True, err=True)
 
 
-def _print_times(status: responses.ClockStatus) -> None:
-    print_line(f"{_format_time(status.trusted_s)}  trusted time")
+def _print_times(api: AdminApi, status: responses.ClockStatus) -> None:
+    print_line(
+        f"{_format_time(status.trusted_s)}  trusted time, for lifecycle rules and Object Lock"
+    )
+    shorten = make_name_shortener(api)
     for node, clock_s in status.nodes.items():
-        print_line(f"{_format_time(clock_s)}  system clock of {node}")
+        print_line(f"{_format_time(clock_s)}  system clock of {shorten(node)}")
 
 
 def _format_time(time_s: float) -> str:

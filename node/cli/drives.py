@@ -36,7 +36,8 @@ Drive = Annotated[
 def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
     """List the drives with their state and space.
 
-    Reclaimable space holds deleted data, and the drive frees it automatically.
+    "data" is the space in use. "being freed" holds deleted data, which the drive frees automatically. A scrub reads all
+    data to find corruption.
     """
     nodes = get_response_list(api.request("GET", "/cluster"), "nodes")
     if as_json:

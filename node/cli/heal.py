@@ -3,33 +3,33 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import (
-    BarColumn,
-    MofNCompleteColumn,
-    Progress,
-    TextColumn,
-    TimeElapsedColumn,
-    TimeRemainingColumn,
-)
-from rich.text import Text
 
 from node.base.escaping import escape_line
+from node.base.limits import RESOLVE_AFTER_S
+from node.base.model.quantities import format_count, format_duration
 from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
-    add_commands,
-    add_connection_options,
+    Command,
     get_response_list,
     print_json,
 )
 from node.cli.client import RequestFailed, decode_response
+from node.cli.node_names import Shorten, make_name_shortener
 from node.cli.scrub import run_scrub
-from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
+from node.cli.terminal_output import (
+    Text,
+    make_plain_console,
+    make_progress_console,
+    make_table,
+    make_text,
+    print_line,
+)
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
@@ -42,39 +42,26 @@ _RESTORE_ADVICE = (
 )
 
 
-def build_heal_app() -> typer.Typer:
-    app = typer.Typer(
-        help="Show and control repair, check redundancy and scrub drives.",
-        pretty_exceptions_enable=False,
-        invoke_without_command=True,
-    )
-    app.callback()(add_connection_options(_run_subcommand_from_flags))
-    add_commands(
-        app,
-        {
-            "status": _show_repair_status,
-            "pause": _pause_repair,
-            "resume": _resume_repair,
-            "census": _run_redundancy_scan,
-            "scrub": run_scrub,
-            "unreadable": _list_unreadable_objects,
-            "give-up": _give_up_unreadable_objects,
-        },
-    )
-    return app
-
-
 def _run_subcommand_from_flags(
     api: AdminApi,
     context: typer.Context,
     scan: Annotated[
-        bool, typer.Option("--scan", "--census", help="Run a redundancy scan, like `heal census`.")
+        bool,
+        typer.Option(
+            "--scan",
+            "--census",
+            help="Check that every object has all its shards (a redundancy scan).",
+        ),
     ] = False,
     pause: Annotated[bool, typer.Option("--pause", help="Same as `heal pause`.")] = False,
     resume: Annotated[bool, typer.Option("--resume", help="Same as `heal resume`.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Runs the subcommand that a flag selects, or `status` by default."""
+    """Check objects for damage, and follow their repair.
+
+    Repair is automatic. Without a command, this shows its progress. `heal --scan` checks quickly that every object has
+    all its shards (the pieces on each drive), and `heal scrub` reads all data to find corruption.
+    """
     if context.invoked_subcommand is not None:
         return
     if scan + pause + resume > 1:
@@ -90,23 +77,24 @@ def _run_subcommand_from_flags(
 
 
 def _show_repair_status(api: AdminApi, as_json: AsJson = False) -> None:
-    """Show the repair queue, drive rebuilds and the result of the last redundancy scan."""
-    _print_repair_status(api.request("GET", "/heal"), as_json)
+    """Show the progress of repair, and the last scan's result."""
+    _print_repair_status(api, api.request("GET", "/heal"), as_json)
 
 
 def _pause_repair(api: AdminApi, as_json: AsJson = False) -> None:
     """Pause repair on every node. It stays paused across restarts until you resume it."""
-    _print_repair_status(api.request("POST", "/heal", {"paused": True}), as_json)
+    _print_repair_status(api, api.request("POST", "/heal", {"paused": True}), as_json)
 
 
 def _resume_repair(api: AdminApi, as_json: AsJson = False) -> None:
     """Resume repair."""
-    _print_repair_status(api.request("POST", "/heal", {"paused": False}), as_json)
+    _print_repair_status(api, api.request("POST", "/heal", {"paused": False}), as_json)
 
 
 def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
-    """Run a redundancy scan, which counts the shards of every object. Same as `heal --scan`.
+    """Check that every object has all its shards.
 
+    This is the redundancy scan, the same as `heal --scan`.
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
@@ -115,7 +103,7 @@ def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        print_redundancy_scan(scan, make_plain_console())
+        _print_redundancy_scan(scan, make_name_shortener(api))
     raise typer.Exit(0 if scan.whole and not scan.originals else EXIT_DEGRADED)
 
 
@@ -140,15 +128,19 @@ def _list_unreadable_objects(
         rows = [each for page in sent for each in get_response_list(page, "objects")]
         print_json({"objects": rows, "gaps": gaps, "scanned_s": scanned_s})
     else:
+        shorten = make_name_shortener(api)
         for each in objects:
             version = each.version or "unknown"
             detail = ": ".join(filter(None, (each.reason, each.remedy)))
-            print_line(f"{each.bucket}/{each.key}  version {version}  {detail}")
-        print_line(_RESTORE_ADVICE if objects else "no unreadable objects are known", err=True)
+            print_line(f"{each.bucket}/{each.key}  version {version}  {shorten(detail)}")
+        print_line(_RESTORE_ADVICE if objects else "No unreadable objects are known.", err=True)
         for gap in gaps:
-            print_line(f"the list is incomplete: {gap}", err=True)
+            print_line(f"The list is incomplete: {shorten(gap)}.", err=True)
         if not scanned_s and not scan:
-            print_line("no complete scan since the nodes started: --scan may find more", err=True)
+            print_line(
+                "No complete scan has run since the last restart. To look for more, add --scan.",
+                err=True,
+            )
     raise typer.Exit(EXIT_DEGRADED if objects or gaps else 0)
 
 
@@ -164,7 +156,9 @@ def _give_up_unreadable_objects(
         ),
     ] = False,
 ) -> None:
-    """Let unreadable versions that block a layout change move without their data.
+    """Give up unreadable data that blocks a layout change.
+
+    The unreadable versions then move without their data.
 
     Use it for versions under Object Lock, which cannot be deleted. They keep their metadata and their lock, but can
     never be repaired or read in part again. It applies to the running step, while no drive of their set is offline.
@@ -184,6 +178,15 @@ def _give_up_unreadable_objects(
 
 def _scan_and_wait(api: AdminApi) -> object:
     """Starts a scan, and returns the node's JSON once it has finished. Shows a progress bar on a terminal."""
+    from rich.progress import (
+        BarColumn,
+        MofNCompleteColumn,
+        Progress,
+        TextColumn,
+        TimeElapsedColumn,
+        TimeRemainingColumn,
+    )
+
     before = api.fetch(responses.RedundancyScan, "POST", "/heal/census")
     stalled_since: float | None = None
     columns = (
@@ -197,7 +200,10 @@ def _scan_and_wait(api: AdminApi) -> object:
         TimeRemainingColumn(),
         TextColumn("{task.fields[problem]}", markup=False),
     )
-    with Progress(*columns, console=make_plain_console(err=True), transient=True) as progress:
+    shown = make_progress_console()
+    with Progress(
+        *columns, console=shown, transient=True, disable=not shown.is_terminal
+    ) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
             response = api.request("GET", "/heal/census/progress")
@@ -224,61 +230,60 @@ def _scan_and_wait(api: AdminApi) -> object:
 
 
 # ---- output ----
-def _print_repair_status(response: object, as_json: bool) -> None:
+def _print_repair_status(api: AdminApi, response: object, as_json: bool) -> None:
     if as_json:
         print_json(response)
         return
-    repair = decode_response(responses.RepairStatus, response)
-    terminal = make_plain_console()
-    terminal.print(_format_repair_queue(repair))
-    for rebuild in repair.fills:
-        terminal.print(
-            f"rebuilding {rebuild.node}{rebuild.path}: {rebuild.keys:,} of at most "
-            f"{rebuild.expected:,} keys, "
-            f"{rebuild.rate_per_s:,.0f}/s{_format_time_left(rebuild.eta_s)}{_format_blocked_reason(rebuild)}"
-        )
+    repair, shorten = decode_response(responses.RepairStatus, response), make_name_shortener(api)
+    for line in _describe_repair(repair):
+        print_line(shorten(line))
     scan = repair.census
     if scan and scan.whole and (repair.queue or repair.fills):
-        terminal.print("the last redundancy scan is out of date until repair has finished")
+        print_line("The last redundancy scan is out of date until repair has finished.")
     elif scan:
-        print_redundancy_scan(scan, terminal)
+        _print_redundancy_scan(scan, shorten)
     else:
-        terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
+        print_line(
+            "To check that every object has its full redundancy, run `holdfast heal --scan`."
+        )
 
 
-def _format_repair_queue(repair: responses.RepairStatus) -> str:
-    queue = repair.queue
-    words = [f"{queue:,} writes queued"]
+def _describe_repair(repair: responses.RepairStatus) -> Iterator[str]:
+    queued = f"{format_count(repair.queue, 'write')} queued"
     if repair.paused:
-        words.append("paused")
+        yield f"Repair is paused, with {queued}. To continue, run `holdfast heal resume`."
     elif repair.problem:
-        words.append(f"blocked ({repair.problem})")
-    elif queue:
-        words.append(f"{repair.rate_per_s:,.1f}/s{_format_time_left(repair.eta_s)}")
-    words.append(f"{repair.undecided:,} in-doubt writes")
-    words.append(f"{repair.repaired:,} repaired since the nodes started")
-    return "repair: " + ", ".join(words)
+        yield f"Repair is blocked ({repair.problem}), with {queued}."
+    elif repair.queue:
+        yield f"Repair is running: {queued}, {repair.rate_per_s:,.1f}/s{_format_time_left(repair.eta_s)}."
+    elif not repair.fills:
+        yield "Nothing is queued for repair."
+    for rebuild in repair.fills:
+        blocked = f"; blocked: {rebuild.problem}" if rebuild.problem else ""
+        yield (
+            f"Rebuilding {rebuild.node}{rebuild.path}: {rebuild.keys:,} of at most {rebuild.expected:,} keys, "
+            f"{rebuild.rate_per_s:,.0f}/s{_format_time_left(rebuild.eta_s)}{blocked}."
+        )
+    if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:  # any write is, briefly
+        yield f"Interrupted writes whose outcome is still being decided (in doubt): {repair.undecided:,}."
+    if repair.repaired:
+        yield f"Repaired since the last restart: {format_count(repair.repaired, 'write')}."
 
 
 def _format_time_left(eta_s: float | None) -> str:
-    return "" if eta_s is None else f", about {eta_s:,.0f} s left"
+    return "" if eta_s is None else f", about {format_duration(eta_s)} left"
 
 
-def _format_blocked_reason(rebuild: responses.DriveRebuild) -> str:
-    return f"; blocked: {rebuild.problem}" if rebuild.problem else ""
-
-
-def print_redundancy_scan(scan: responses.RedundancyScan, terminal: Console) -> None:
+def _print_redundancy_scan(scan: responses.RedundancyScan, shorten: Shorten) -> None:
     """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
     if scan.running:
-        terminal.print(
-            f"redundancy scan in progress on {scan.node}: "
-            f"{scan.counted:,} of at most {scan.expected:,} "
-            f"keys{_format_time_left(scan.eta_s)}"
+        print_line(
+            f"A redundancy scan is in progress on {shorten(scan.node)}: {scan.counted:,} of at most "
+            f"{scan.expected:,} keys{_format_time_left(scan.eta_s)}."
         )
     if not scan.finished_s:
         return
-    shown = make_table("set", "shards", "objects", "")
+    shown = make_table("erasure set", "shards present", "objects", "state")
     for each in scan.sets:
         n, k = each.n, each.k
         for shards in sorted({*map(int, each.by_shards), n}, reverse=True):
@@ -289,29 +294,43 @@ def print_redundancy_scan(scan: responses.RedundancyScan, terminal: Console) -> 
                 shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
                 shown.add_row(*place, f"{objects:,}", _format_shard_health(shards, n, k))
-    terminal.print(shown)
-    age_s = max(time.time() - scan.finished_s, 0.0)
+    make_plain_console().print(shown)
+    if scan.objects:
+        print_line("The counts include Holdfast's own records, such as bucket settings.")
+    age = format_duration(max(time.time() - scan.finished_s, 0.0))
     words = "all objects are healthy" if scan.whole else "some objects are degraded"
     if not scan.objects:
         words = "there are no objects"
     if scan.originals:
         words = f"some objects are degraded, because {scan.originals}"
-    unread = {drive for each in scan.sets for drive in each.silent}
     if not scan.complete:
         words = "incomplete, because some drives could not be read"
-    terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
+    print_line(shorten(f"The redundancy scan finished {age} ago: {words}."))
+    for drive in sorted({drive for each in scan.sets for drive in each.silent}):
+        problem, name = scan.drive_problems.get(drive), shorten(drive)
+        print_line(f"  out of service: {name} ({problem})" if problem else f"  unreachable: {name}")
     if any(each.unreadable for each in scan.sets):
-        terminal.print("`holdfast heal unreadable` names the unreadable objects")
-    for drive in sorted(unread):
-        problem = scan.drive_problems.get(drive)
-        terminal.print(
-            f"  out of service: {drive} ({problem})" if problem else f"  unreachable: {drive}"
-        )
+        print_line("`holdfast heal unreadable` names the unreadable objects.")
+    elif not (scan.whole or scan.originals):
+        print_line("Repair is automatic once all drives are online. See `holdfast status`.")
 
 
 def _format_shard_health(shards: int, n: int, k: int) -> Text:
     if shards >= n:
         return make_text("healthy", style="green")
     if shards >= k:
-        return make_text(f"degraded, spare shards: {shards - k}", style="yellow")
+        spare = format_count(shards - k, "spare shard") if shards > k else "no redundancy"
+        return make_text(f"degraded, {spare} left", style="yellow")
     return make_text("currently unreadable", style="red")
+
+
+COMMANDS: dict[str, Command] = {
+    "": _run_subcommand_from_flags,
+    "status": _show_repair_status,
+    "census": _run_redundancy_scan,
+    "scrub": run_scrub,
+    "unreadable": _list_unreadable_objects,
+    "pause": _pause_repair,
+    "resume": _resume_repair,
+    "give-up": _give_up_unreadable_objects,
+}

@@ -8,6 +8,7 @@ import typer
 
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, print_json
+from node.cli.arguments import duration_option
 from node.cli.client import decode_response
 from node.cli.terminal_output import print_line
 
@@ -23,13 +24,21 @@ def invite_node(
             "(with mutual TLS, a name in its certificate) and the S3 port + 2.",
         ),
     ] = "",
-    minutes: Annotated[int, typer.Option(help="How long the token is valid; up to a week.")] = 60,
+    expires: Annotated[
+        int,
+        duration_option(
+            help="How long the token is valid.", plain_unit="m", shortest="1m", longest="7d"
+        ),
+    ] = 3600,
+    minutes: Annotated[int | None, typer.Option(hidden=True)] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Print a token with which one new machine can join. Only root can do this.
+    """Print the command with which a new machine joins.
 
-    The token gives its holder the root credentials. Changing the root password revokes all tokens.
+    Only the root user can do this. The command's token gives its holder the root credentials. Changing the
+    root user's secret key revokes all tokens.
     """
+    minutes = expires // 60 if minutes is None else minutes
     response = api.request("POST", "/nodes/invite", {"address": address, "minutes": minutes})
     if as_json:
         print_json(response)
@@ -41,9 +50,9 @@ def invite_node(
         lines.append(f"First set these there, because they cannot be copied: {', '.join(names)}.")
     lines += [
         f"That machine must reach this node at {found.address}.",
-        f"The token works once, within {minutes} min. Keep it secret: it yields the root credentials.",
-        "After the join, objects move to its drives if that adds capacity or tolerance with the present code.",
-        "Otherwise they stay spares. `holdfast layout --wait` shows the progress, and suggests a better code.",
+        f"The token works once, within {minutes} min. Keep it secret: it gives access to the root credentials.",
+        "After the join, objects move to its drives if that adds capacity or redundancy.",
+        "Otherwise they stay spares. `holdfast layout --wait` shows the progress, and suggests what to do next.",
     ]
     for line in lines:
         print_line(line)

@@ -70,7 +70,11 @@ def plan_capacity(
         typer.Option(metavar="K+M", help="Show this code only, as `layout set` would arrange it."),
     ] = None,
 ) -> None:
-    """Show the usable capacity and fault tolerance of a topology for each possible parity."""
+    """Calculate the usable space and redundancy of planned drives.
+
+    It needs no running node. Each row is an erasure code: an object is split into data shards, and each parity shard
+    lets it survive the failure of one more drive.
+    """
     for name in ("nodes", "drives", "drive_size", "sites", "volumes") if node else ():
         if (source := context.get_parameter_source(name)) and source.name == "COMMANDLINE":
             raise ConfigError(f"--node describes the drives: omit --{name.replace('_', '-')}")
@@ -97,9 +101,15 @@ def plan_capacity(
         drive = f"{drive_size} ({drive})"
     print_line(
         f"{format_count(nodes, 'node')} with {format_count(drives, 'drive')} of {drive}: "
-        f"{format_count(default.sets, 'erasure set')} of {format_count(n, 'drive')}, {format_size(raw)} raw"
+        f"{format_count(default.sets, 'erasure set')} of {format_count(n, 'drive')}, {format_size(raw)} before parity"
     )
-    heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
+    heads = [
+        "data+parity",
+        "usable",
+        "objects survive losing",
+        "writes survive losing",
+        "to choose it",
+    ]
     if node_sites:
         heads.insert(-1, "after a site failure")
     shown = make_table(*heads)
@@ -207,6 +217,6 @@ def _list_parity_choices(default: Tolerance) -> list[int]:
 
 def _format_fault_tolerance(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
-        return f"any {format_count(drives, 'drive')}"
+        return f"any {format_count(drives, 'drive')}" if drives else "nothing"
     more = f" and {format_count(spare, 'drive')}" if spare else ""
     return f"any {format_count(nodes, 'node')}{more}, or any {format_count(drives, 'drive')}"

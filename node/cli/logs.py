@@ -21,7 +21,10 @@ from node.cli.terminal_output import print_line
 FOLLOW_TIMEOUT_S = 3600.0
 
 NodeOption = Annotated[
-    str, typer.Option("--node", help="Show another node than the endpoint's, such as node3:9002.")
+    str,
+    typer.Option(
+        "--node", help="In a cluster, the node to show. Default: the one that you connect to."
+    ),
 ]
 Follow = Annotated[
     bool, typer.Option("--follow", help="Keep printing new entries, for up to one hour.")
@@ -62,6 +65,8 @@ def show_logs(
     query = (("level", str(level)), ("node", node))
     for response in _poll_recent_entries(api, "/logs", "lines", query, follow):
         print_json(response) if as_json else show(response)
+        if not (as_json or follow or get_response_list(response, "lines")):
+            print_line(f"There are no recent log lines at the level {level} or above.", err=True)
 
 
 def show_recent_requests(
@@ -72,7 +77,10 @@ def show_recent_requests(
     follow: Follow = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
+    """Show a node's recent S3 requests.
+
+    The columns are: end time, status, duration, operation, bucket, error, client and request ID.
+    """
 
     def show(answer: object) -> None:
         for row in decode_response(responses.RecentRequests, answer).requests:
@@ -88,6 +96,8 @@ def show_recent_requests(
     query = (("failed", str(failed)), ("slow", str(slow)), ("node", node))
     for response in _poll_recent_entries(api, "/trace", "requests", query, follow):
         print_json(response) if as_json else show(response)
+        if not (as_json or follow or get_response_list(response, "requests")):
+            print_line(f"There are no recent {'such ' * (failed or slow)}requests.", err=True)
 
 
 def _poll_recent_entries(

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from typing import Annotated, Any
 
 import typer
-from rich.console import Console
 
-from node.base.model.quantities import format_duration, format_size
+from node.base.model.quantities import format_count, format_duration, format_size
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
+from node.cli.arguments import split_object_path
 from node.cli.client import RequestFailed, decode_response
 from node.cli.migrate_adopt import adopt_node
 from node.cli.migrate_start import (
@@ -22,13 +22,20 @@ from node.cli.migrate_start import (
     split_accept_loss_options,
     start_migration,
 )
-from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
+from node.cli.terminal_output import (
+    Console,
+    make_plain_console,
+    make_progress_console,
+    make_table,
+    make_text,
+    print_line,
+)
 
 MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
 
-Bucket = Annotated[str, typer.Argument(help="Bucket in this cluster.")]
-OneOrAll = Annotated[str, typer.Argument(help="Bucket in this cluster, unless --all is given.")]
+Bucket = Annotated[str, typer.Argument(help="Bucket in this store.")]
+OneOrAll = Annotated[str, typer.Argument(help="Bucket in this store, unless --all is given.")]
 All = Annotated[bool, typer.Option("--all", help="Every bucket that is being migrated.")]
 # Display names of the admin API's migration states.
 _STATES = {"resting": "idle", "waiting": "blocked", "ending": "finishing"}
@@ -74,7 +81,7 @@ def show_status(
     ] = "",
     as_json: AsJson = False,
 ) -> None:
-    """Show the progress of each bucket migration: object versions and bytes processed, rate and time left.
+    """Show the progress of each bucket's migration.
 
     If a migration cannot continue, for example because the source is unreachable, the error is shown below the table.
     A "+" after a total means that the source is still being counted.
@@ -90,9 +97,11 @@ def show_status(
     )
     terminal = make_plain_console()
     if not rows:
-        terminal.print(_NO_MIGRATION)
+        terminal.print(
+            f"{_NO_MIGRATION}; `holdfast migrate plan SOURCE` shows what would be copied"
+        )
         return
-    shown = make_table("bucket", "source", "state", "versions", "size", "rate", "left")
+    shown = make_table("bucket", "source", "state", "versions", "size", "rate", "time left")
     for row in rows:
         shown.add_row(row.bucket, row.source, _format_state(row), *_format_progress(row))
     terminal.print(shown)
@@ -107,7 +116,7 @@ def show_status(
 
 def _format_state(row: responses.Migration) -> str:
     if row.state == "working":
-        return f"{row.task}, {len(row.nodes)} nodes"
+        return f"{row.task}, {format_count(len(row.nodes), 'node')}"
     if row.recheck and row.state == "resting":
         return "rechecked"
     if row.state == "resting" and row.whole:
@@ -181,7 +190,7 @@ def _format_source_totals(totals: responses.MigrationTotals | None) -> str:
 def pause_migration(api: AdminApi, bucket: Bucket) -> None:
     """Pause copying on every node. Client requests are not affected."""
     api.request("POST", _migration_url_path(bucket, "/pause"), {"paused": True})
-    print_line(f"{bucket}: paused")
+    print_line(f"{bucket}: paused. To continue copying, run `holdfast migrate resume {bucket}`.")
 
 
 def resume_migration(api: AdminApi, bucket: Bucket) -> None:
@@ -192,7 +201,7 @@ def resume_migration(api: AdminApi, bucket: Bucket) -> None:
 
 # ---- tasks that the command waits for ----
 def run_final_sync(api: AdminApi, bucket: OneOrAll = "", every: All = False) -> None:
-    """Synchronize with the source a final time, after all writes to it have stopped.
+    """Copy the last changes, once writes to the source have stopped.
 
     Copies new versions and deletes the versions that were deleted at the source.
     """
@@ -230,21 +239,23 @@ def verify_migration(
 
 def repair_migration(
     api: AdminApi,
-    bucket: Bucket,
+    path: Annotated[str, typer.Argument(metavar="BUCKET[/PREFIX]", help="Bucket in this store.")],
     prefix: Annotated[str, typer.Option(help="Repair only the keys with this prefix.")] = "",
 ) -> None:
-    """Copy the versions that `verify` found missing, and correct the copies that differ from the source.
+    """Correct what `verify` found missing or different.
 
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
+    bucket, prefix = split_object_path(path, prefix)
     report = _run_migration_task(api, bucket, "repair", {"prefix": prefix})
     raise typer.Exit(1 if report.failed else 0)
 
 
 def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
-    """Roll back: copy the changes made in this cluster to the source, and pause the migration.
+    """Roll back: copy the changes made here to the source.
 
-    Applications can then use the source again. Exits with code 1 if a change could not be applied.
+    The migration is then paused, and applications can use the source again.
+    Exits with code 1 if a change could not be applied.
     """
     report = _run_migration_task(
         api, bucket, "back", {"accept_losses": split_accept_loss_options(accept_loss)}
@@ -259,7 +270,9 @@ def reclaim_space(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     accept_loss: AcceptLoss = None,
 ) -> None:
-    """Continue a takeover by deleting each of MinIO's files after verifying its copy. This cannot be undone.
+    """Free space during a takeover, by deleting MinIO's files.
+
+    Each file is deleted once its copy is verified. This cannot be undone.
 
     All buckets are checked first. Nothing is deleted unless --accept-loss names everything that is not taken over.
     """
@@ -307,7 +320,7 @@ def _iter_losses(api: AdminApi, row: responses.Migration) -> Iterator[responses.
 
 
 def continue_live(api: AdminApi, source: Source) -> None:
-    """Turn a takeover into a live migration from the MinIO that now runs on the same folders."""
+    """Turn a takeover into a live migration. The source is the MinIO that now runs on the same folders."""
     path = f"/migrations/sources/{quote_path_segment(source)}/live"
     for row in api.fetch(responses.Migrations, "POST", path).migrations:
         print_line(f"{row.source} -> {row.bucket}")
@@ -337,7 +350,7 @@ def _wait_while(
     api: AdminApi, row: responses.Migration, is_pending: Callable[[responses.Migration], bool]
 ) -> responses.Migration:
     """Shows the progress, and returns the last status. Raises RequestFailed if the migration is paused or stalls."""
-    bucket, terminal = row.bucket, make_plain_console(err=True)
+    bucket, terminal = row.bucket, make_progress_console()
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     has_explained = terminal.is_terminal  # where the progress line has the reason
     with terminal.status("", spinner="line") as line:

@@ -27,7 +27,9 @@ def adopt_node(
     ] = None,
     accept_loss: AcceptLoss = None,
 ) -> None:
-    """Copy all identities of a Holdfast node, and start a paused migration of every bucket with its owner.
+    """Take over the users and buckets of another Holdfast store.
+
+    It copies all identities, and starts a paused migration of every bucket with its owner.
 
     This cluster must have no identities of its own. Afterwards it serves the source's clients with their existing
     keys. The command can be repeated, for example after a bucket was created at the source.

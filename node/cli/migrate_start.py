@@ -35,9 +35,9 @@ AcceptLoss = Annotated[
 def plan_migration(
     api: AdminApi, source: Source, buckets: Buckets = None, as_json: AsJson = False
 ) -> None:
-    """Show which settings would be migrated and which would be lost, without changing anything.
+    """Show which settings would be copied, and which lost.
 
-    Exits with code 1 if a setting would be lost.
+    It changes nothing. Exits with code 1 if a setting would be lost.
     """
     sent = [
         _fetch_plan(api, source, name, "") for name in _select_source_buckets(api, source, buckets)
@@ -81,7 +81,7 @@ def start_migration(
         ),
     ] = False,
 ) -> None:
-    """Create the buckets in this cluster and start copying. Applications can use them immediately.
+    """Create the buckets here, and start copying. Applications can use them immediately.
 
     Objects that have not been copied yet are read from the source. All buckets are checked first. Nothing starts
     if a check fails, or if a setting cannot be copied and neither --accept-loss nor --accept covers that setting.
@@ -133,6 +133,8 @@ def start_buckets(
         )
         doing = "paused, reading" if begun.state == "paused" else "copying"
         print_line(f"{begun.bucket}: {doing} from {begun.source}")
+    if pairs:
+        print_line("To follow the progress, run `holdfast migrate status`.")
 
 
 def split_accept_loss_options(options: list[str] | None) -> list[str]:

@@ -24,12 +24,14 @@ def print_mixed_plan(nodes: Sequence[str], code: str | None, parity: int | None)
     if len({bool(drive.site) for drive in drives}) > 1:
         raise ValueError("name a site for every node, or for none")
     raw_bytes = sum(drive.capacity_bytes for drive in drives)
-    shown = make_table("stripe", "usable", "sets", "reads tolerate", "writes tolerate")
+    shown = make_table(
+        "data+parity", "usable", "erasure sets", "objects survive losing", "writes survive losing"
+    )
     for geometry in _list_codes(len(drives), code, parity):
         shown.add_row(*_describe_code(drives, geometry, raw_bytes))
     print_line(
         f"{format_count(len(nodes), 'node')} with {format_count(len(drives), 'drive')} in total: "
-        f"{format_size(raw_bytes)} raw"
+        f"{format_size(raw_bytes)} before parity"
     )
     make_plain_console().print(shown)
     print_line("`holdfast layout set K+M` arranges a cluster's drives in this way.")
@@ -93,4 +95,4 @@ def _describe_code(drives: list[Drive], geometry: Geometry, raw_bytes: int) -> l
 
 def _format_tolerance(sites: int, nodes: int, drives: int) -> str:
     counts = {"site": sites, "node": nodes, "drive": drives}
-    return " or ".join(format_count(n, what) for what, n in counts.items() if n) or "no failure"
+    return " or ".join(format_count(n, what) for what, n in counts.items() if n) or "nothing"

@@ -20,20 +20,20 @@ from node.base.limits import (
     REPAIR_RUN_S,
     REPAIR_STATUS_DELAY_S,
 )
+from node.base.model.single_node import ONLY_NODE
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.client import RequestFailed
 from node.cli.invite import invite_node
 from node.cli.layout.commands import remove_nodes
+from node.cli.node_names import make_name_shortener
 from node.cli.terminal_output import print_line
 
 NODE_STOP_TIMEOUT_S = 15.0
 
 Force = Annotated[
     bool,
-    typer.Option(
-        "--force", help="Proceed even if the cluster cannot accept writes without the node."
-    ),
+    typer.Option("--force", help="Proceed even if requests fail while the node is away."),
 ]
 
 
@@ -48,16 +48,24 @@ def _restart_nodes(
     ] = False,
     force: Force = False,
 ) -> None:
-    """Restart nodes one at a time. Each waits until the previous node accepts writes and repair has caught up."""
-    if bool(names) is every:
+    """Restart nodes, one at a time.
+
+    Each waits until the previous node accepts writes and repair has caught up. A single node needs no name, but needs
+    --force, because requests fail while it restarts.
+    """
+    if names and every:
         raise ConfigError("name the nodes to restart, or use --all")
+    if not (names or every):
+        names = [_find_only_node(api, "name the nodes to restart, or use --all")]
     rolling = NodeController(api, force=force)
     rolling.restart(names or rolling.list_nodes())
 
 
 def _stop_node(
     api: AdminApi,
-    name: Annotated[str, typer.Argument(help="Node name, as shown by `holdfast status`.")],
+    name: Annotated[
+        str, typer.Argument(help="As shown by `holdfast status`. A single node needs none.")
+    ] = "",
     force: Force = False,
     wait: Annotated[
         bool,
@@ -68,7 +76,15 @@ def _stop_node(
     ] = False,
 ) -> None:
     """Stop a node after its requests have finished. Its service manager may start it again."""
+    name = name or _find_only_node(api, "name the node to stop; `holdfast status` lists them")
     NodeController(api, force=force).stop(name, wait=wait)
+
+
+def _find_only_node(api: AdminApi, refusal: str) -> str:
+    first, *others = api.fetch(responses.ClusterStatus, "GET", "/cluster").nodes
+    if others:
+        raise ConfigError(refusal)
+    return first.name
 
 
 ForceDataLoss = Annotated[
@@ -98,6 +114,7 @@ class NodeController:
     def __init__(self, api: AdminApi, *, force: bool) -> None:
         self._api = api
         self._force = force
+        self._shorten = make_name_shortener(api)
 
     def list_nodes(self) -> list[str]:
         """Returns the online nodes. The contacted node comes last, because it reports on the others."""
@@ -134,6 +151,7 @@ class NodeController:
         if wait:
             self._wait_for_repair()
         before = self._request_stop_or_restart("stop", name, wait=wait)
+        shown = self._shorten(name)
 
         def blocker() -> str:
             try:
@@ -142,13 +160,13 @@ class NodeController:
                 return ""
             return "node is finishing its requests" if is_running else ""
 
-        self._poll_until_no_wait_reason(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
-        print_line(f"{name}: stopped")
+        self._poll_until_no_wait_reason(blocker, NODE_STOP_TIMEOUT_S, f"{shown} is still running")
+        print_line(f"{shown}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
     def _request_stop_or_restart(self, action: str, name: str, *, wait: bool) -> int:
         """Requests a stop or restart and returns the current incarnation. With `wait`, retries while that is unsafe."""
-        incarnation = 0
+        incarnation, shown = 0, self._shorten(name)  # it may not respond later
 
         def blocker() -> str:
             nonlocal incarnation
@@ -156,6 +174,12 @@ class NodeController:
             try:
                 node = self._api.fetch(responses.NodeReadiness, "POST", f"/nodes/{action}", body)
             except RequestFailed as error:
+                if error.status == 409 and ONLY_NODE in str(error):
+                    raise RequestFailed(
+                        f"nothing was changed, because {ONLY_NODE}: all requests fail until it is back. "
+                        f"To accept that, run `holdfast node {action} --force`",
+                        error.status,
+                    ) from error
                 is_futile = action == "restart" and ALWAYS_NEEDED in str(error)
                 if error.status != 409 or not wait or is_futile:
                     raise
@@ -164,13 +188,13 @@ class NodeController:
             return ""
 
         self._poll_until_no_wait_reason(
-            blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely"
+            blocker, NODE_RESTART_TIMEOUT_S, f"{shown} cannot be stopped safely"
         )
-        print_line(f"{name}: {action} requested")
+        print_line(f"{shown}: {action} requested")
         return incarnation
 
     def _wait_for_restart(self, name: str, before: int) -> None:
-        began = time.monotonic()
+        began, shown = time.monotonic(), self._shorten(name)
 
         def blocker() -> str:
             try:
@@ -182,9 +206,9 @@ class NodeController:
             return "; ".join(now.hindrances)
 
         self._poll_until_no_wait_reason(
-            blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
+            blocker, NODE_RESTART_TIMEOUT_S, f"{shown} does not accept writes"
         )
-        print_line(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
+        print_line(f"{shown}: accepts writes again after {time.monotonic() - began:.1f} s")
 
     def _describe_old_cluster(self) -> str:
         """Names a cause that a node before 0.3.0 cannot report, because it sees a newer peer only as offline."""

@@ -18,6 +18,7 @@ from node.base.config.parsers import parse_vault_url
 from node.base.config.sources import get_os_environ, resolve_settings
 from node.base.errors import ConfigError
 from node.base.model.quantities import format_size
+from node.cli.arguments import duration_option, split_object_path
 from node.cli.terminal_output import print_document, print_line
 
 _SECRETS = ("cluster_secret", "cluster_secret_previous", "root_password")
@@ -37,12 +38,17 @@ def recover_objects(
     to: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Write each object to DIR/BUCKET/KEY.")
     ] = None,
-    bucket: Annotated[str, typer.Option(help="Only this bucket.", show_default=False)] = "",
+    path: Annotated[
+        str,
+        typer.Option(
+            "--bucket", metavar="BUCKET[/PREFIX]", help="Only this bucket.", show_default=False
+        ),
+    ] = "",
     prefix: Annotated[
         str, typer.Option(help="Only keys that begin with this.", show_default=False)
     ] = "",
     all_versions: Annotated[
-        bool, typer.Option("--all-versions", help="Include noncurrent versions.")
+        bool, typer.Option("--all-versions", help="Include old versions.")
     ] = False,
     is_listing: Annotated[
         bool, typer.Option("--list", help="List the objects instead of copying them.")
@@ -66,8 +72,8 @@ def recover_objects(
         str | None, typer.Option(help="A node's configuration file (TOML), for its secrets.")
     ] = None,
     timeout: Annotated[
-        float,
-        typer.Option(min=1, max=86400, help="Seconds after which a file that hangs is skipped."),
+        int,
+        duration_option(help="Skip a file that hangs for this long.", plain_unit="s", longest="1d"),
     ] = 60,
 ) -> None:
     """Copy the objects on any drives to ordinary files, without a node. The drives are only read.
@@ -80,6 +86,7 @@ def recover_objects(
 
     if to is None and not is_listing:
         raise ConfigError("give a folder with --to, or use --list")
+    bucket, prefix = split_object_path(path, prefix) if path else ("", prefix)
     if not re.fullmatch("([0-9a-f]{32})?", cluster_id):
         raise ConfigError("--cluster-id must be 32 hexadecimal digits")
     with contextlib.ExitStack() as stack:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from typing import Annotated
 
@@ -11,8 +12,9 @@ import typer
 from node.cli import replication_add, responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import decode_response
+from node.cli.replication_overview import show_overview
 from node.cli.replication_report import describe_status, is_copy_complete
-from node.cli.terminal_output import make_plain_console, make_text, print_line
+from node.cli.terminal_output import make_progress_console, make_text, print_line
 
 RESYNC_POLL_S = 1.0
 # A command stops waiting after this long without progress, or while deliveries fail too.
@@ -30,15 +32,27 @@ def _replication_url_path(bucket: str) -> str:
     return f"/replication/{quote_path_segment(bucket)}"
 
 
-def _show_status(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> None:
-    """Show what is not sent yet, what has failed or is missing, and when each copy was last verified."""
-    _print_status(api.request("GET", _replication_url_path(bucket)), as_json)
+def _show_status(
+    api: AdminApi,
+    bucket: Annotated[str, typer.Argument(help="Source bucket. Default: an overview of all.")] = "",
+    as_json: AsJson = False,
+) -> None:
+    """Show which buckets are copied, and whether the copies are complete.
+
+    For one bucket, it shows what is not sent yet, what has failed or is missing, and what to do about it.
+    """
+    if bucket:
+        _print_status(api.request("GET", _replication_url_path(bucket)), as_json)
+    else:
+        show_overview(api, as_json)
 
 
 def _verify(
     api: AdminApi, bucket: Bucket, content: Content = False, as_json: AsJson = False
 ) -> None:
-    """Compare the bucket with the listing of each destination, and wait for the result.
+    """Check that a bucket's copies are complete.
+
+    It compares the bucket with the listing of each destination, and waits for the result.
 
     Exits with code 0 if every version that was written before the command began is there, and 1 otherwise. It waits
     for pending versions, unless none arrives for a minute. The comparison continues if you interrupt this command.
@@ -55,13 +69,14 @@ def _verify(
 def _start_resync(
     api: AdminApi, bucket: Bucket, content: Content = False, as_json: AsJson = False
 ) -> None:
-    """Compare the bucket with its destinations, send whatever they lack, and compare again.
+    """Send whatever a bucket's copies lack.
 
+    It compares the bucket with its destinations, sends what is missing, and compares again.
     That includes failed versions, those older than the rules, and those that were deleted at a destination. Shows
     progress on a terminal. The resync continues if you interrupt this command; see `replication status`.
     """
     response = _start_scan(api, bucket, "resync", content)
-    if make_plain_console().is_terminal and not as_json:
+    if sys.stdout.isatty() and not as_json:
         response, _ = _follow_scan(api, response)
     _print_status(response, as_json)
 
@@ -79,7 +94,7 @@ def _follow_scan(api: AdminApi, response: object) -> tuple[object, bool]:
     status = decode_response(responses.ReplicationStatus, response)
     progressed_at = scanning_at = time.monotonic()
     fewest = math.inf
-    with make_plain_console(err=True).status("", spinner="line") as line:
+    with make_progress_console().status("", spinner="line") as line:
         # During a migration, a resync lasts until the operator finishes that.
         while not (status.migrating and status.resync.everything):
             now, pending = time.monotonic(), _count_pending(status)

@@ -39,7 +39,7 @@ def add_replication(
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
 ) -> None:
-    """Copy buckets to a remote target, and keep the copies up to date.
+    """Copy buckets to another S3 server, and keep them current.
 
     Checks the target and its access key, shows the changes, and asks. Then it creates the remote buckets, enables
     versioning on both sides, adds a rule and sends the existing objects. Nothing changes if a bucket fails the check.
@@ -62,7 +62,8 @@ def add_replication(
     for plan in plans:
         _print_setup(plan, plan.changes)
     print_line(
-        "Not copied: objects with SSE-C, lifecycle deletions, and by default deletions by version id."
+        "Not copied: objects encrypted with a client's own key (SSE-C), deletions by lifecycle rules, "
+        "and by default deletions of single versions."
     )
     if not yes:
         _require_confirmation()

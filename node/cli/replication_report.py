@@ -28,12 +28,19 @@ def is_copy_complete(status: responses.ReplicationStatus, *, since_s: float, con
 def describe_status(status: responses.ReplicationStatus, now_s: float) -> Iterator[str]:
     if not status.destinations:
         yield f"All replication rules of {status.bucket} are disabled, so nothing is copied."
+    if status.is_standby:
+        yield (
+            f"This store is a standby, so it sends no copies of {status.bucket}. For the current state, "
+            "run this command on the primary. What follows may be out of date."
+        )
     for row in status.destinations:
         oldest = f", oldest {format_duration(row.oldest_s)}" if row.waiting else ""
-        yield f"{row.name}: {row.waiting:,} versions pending{oldest}"
+        yield f"{row.name}: {format_count(row.waiting, 'version')} pending{oldest}"
         yield from (f"  {line}" for line in _describe_comparison(row, now_s))
     if status.problem:
         yield f"blocked: {status.problem}"
+    if status.is_standby:  # it runs no comparisons, and refuses the remedies
+        return
     scan = status.resync
     is_running = bool(scan.begun_s and not scan.finished_s)
     if scan.everything:
@@ -56,6 +63,25 @@ def describe_status(status: responses.ReplicationStatus, now_s: float) -> Iterat
         yield from dict.fromkeys(
             line for row in status.destinations for line in _list_remedies(status.bucket, row)
         )
+
+
+def summarize_destination(
+    status: responses.ReplicationStatus, row: responses.DestinationBacklog, now_s: float
+) -> str:
+    """Returns the state of one copy in a few words."""
+    if status.is_standby:
+        return "sent by the primary"
+    if status.problem and row.waiting:
+        return "BLOCKED"
+    if row.is_bucket_absent or _count_differences(row):
+        return "INCOMPLETE"
+    if row.problem:
+        return "cannot be verified"
+    if row.waiting or status.migrating:
+        return "copying"
+    if not row.verified_s:
+        return "never verified"
+    return f"complete, verified {format_duration(max(now_s - row.verified_s, 0.0))} ago"
 
 
 def _describe_comparison(row: responses.DestinationBacklog, now_s: float) -> Iterator[str]:

@@ -35,7 +35,7 @@ class _KeyUsageTotals:
 
 
 def show_key_usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
-    """Count the object versions and open uploads that need each version of a Vault key."""
+    """Count the objects that need each version of a Vault key. Old versions and open uploads count too."""
     totals = _scan_all_objects(api, "usage", name)
     _print_key_usage(name, totals, as_json)
     if totals.failed:
@@ -43,7 +43,7 @@ def show_key_usage(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
 
 
 def rewrap_objects(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
-    """Rewrap all objects and open uploads with the newest version of a Vault key. It is safe to repeat."""
+    """Move all objects to the newest version of a Vault key. It includes open uploads, and is safe to repeat."""
     rewrapped = 0
     for _ in range(_ROUNDS):
         done = _scan_all_objects(api, "rewrap", name)

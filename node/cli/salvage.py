@@ -60,7 +60,9 @@ def salvage_drive(
         ),
     ] = None,
 ) -> None:
-    """Recover the damaged or lost metadata database (catalog) of a drive without parity. Stop the node first.
+    """Repair a damaged drive that has no redundancy.
+
+    Stop the node first. This recovers the drive's damaged or lost metadata database (its catalog).
 
     The damaged files are moved to salvaged/ on the drive, and stay there until you delete them.
 
@@ -93,7 +95,7 @@ def salvage_drive(
         if failures:
             if len(failures) < len(slots):
                 failures.append(
-                    "The other slots can serve: start the node, and see `holdfast status`"
+                    "The rest of the drive works: start the node, and see `holdfast status`"
                 )
             raise ConfigError(". ".join(dict.fromkeys(failures)))
     except procedure.SalvageError as error:
@@ -107,7 +109,7 @@ def salvage_drive(
         return
     start = "Start the node"
     if procedure.has_parity(path):
-        start += " and accept the drive with `holdfast drive accept NODE:PATH`"
+        start += f" and accept the drive with `holdfast drive accept {path.absolute()}`"
     folders = " and ".join(str(folder) for _, folder in results)
     print_line(f"{start}. When you have checked your data, delete the originals in {folders}.")
     if any(each.losses or not (each.is_exact or each.is_emptied) for each, _ in results):

@@ -28,7 +28,11 @@ def show_status(
         ),
     ] = False,
 ) -> None:
-    """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
+    """Show whether your data is safe, and what needs attention.
+
+    It also shows how full the store is, who is notified of problems, and the state of each drive and node. Exits with
+    code 1 if writes are rejected.
+    """
     response = api.request("GET", "/cluster")
     if as_json:
         print_json(response)

@@ -20,7 +20,7 @@ _WARNING = (
 
 
 def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
-    """Show whether the upgrade is finalized, and how many drives are converted."""
+    """Show whether the upgrade is finalized."""
     response = api.request("GET", "/upgrade")
     if as_json:
         print_json(response)
@@ -32,7 +32,10 @@ def _finalize_upgrade(
     api: AdminApi,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
 ) -> None:
-    """Start the stored layout, and convert the drives in the background. Irreversible: rules out a downgrade.
+    """Turn on the new version's features, which rules out a downgrade.
+
+    It cannot be undone. It starts the stored layout, which adding and removing drives needs, and converts the drives to
+    the new format in the background.
 
     Every node must be online and run this version, without a lower HOLDFAST_FEATURE_LEVEL. While a node is at
     level 5 or 6, only the drives are converted; run it again later for the layout.

@@ -12,14 +12,27 @@ import typer
 from node.base.model.quantities import format_duration, format_size
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
+from node.cli.arguments import parse_object_path
 from node.cli.client import RequestFailed, decode_response
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
 from node.cli.terminal_output import print_line
 
 
-def list_uploads(api: AdminApi, as_json: AsJson = False) -> None:
-    """List the incomplete multipart uploads of all buckets. They take space until they are completed or aborted."""
-    uploads = list(_iter_uploads(api))
+def list_uploads(
+    api: AdminApi,
+    path: Annotated[
+        str, typer.Argument(metavar="[BUCKET[/PREFIX]]", help="Default: all buckets.")
+    ] = "",
+    as_json: AsJson = False,
+) -> None:
+    """List incomplete multipart uploads. They take space until they are completed or aborted."""
+    bucket, prefix = parse_object_path(path) if path else ("", "")
+
+    def is_selected(row: object) -> bool:
+        upload = decode_response(responses.IncompleteUpload, row)
+        return bucket in ("", upload.bucket) and upload.key.startswith(prefix)
+
+    uploads = list(filter(is_selected, _iter_uploads(api)))
     if as_json:
         print_json({"uploads": uploads})
         return

@@ -15,6 +15,7 @@ from node.app.engine import NodeEngine
 from node.app.status.interfaces import NodeStatusSource
 from node.base.errors import ALWAYS_NEEDED, CodedError
 from node.base.limits import HANDSHAKE_REQUEST_TIMEOUT_S
+from node.base.model.single_node import ONLY_NODE
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
@@ -75,6 +76,8 @@ def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
 async def _shut_down_if_safe(
     node: NodeStatusSource, engine: NodeEngine, request: StopNodeRequest, deadline: float
 ) -> None:
+    if len(engine.cluster.nodes) == 1:
+        raise CodedError(NEEDED, f"{ONLY_NODE}, so {ALWAYS_NEEDED}; {_FORCE}")
     refusal = f"{engine.cluster.me} cannot be stopped safely"
     if reason := _describe_lasting_need(engine.cluster):
         raise CodedError(NEEDED, f"{refusal}: {reason}")

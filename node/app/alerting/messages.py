@@ -10,6 +10,7 @@ import msgspec
 
 from node.app.alerting.ledger import Incident
 from node.base.escaping import escape_line
+from node.base.model.single_node import omit_single_node
 from node.runtime.observe.alerts import NODE_NOT_SERVING
 
 MAX_INCIDENTS = 20  # in one message; the others follow in the next
@@ -22,6 +23,10 @@ class Message(msgspec.Struct, frozen=True):
     title: str
     body: str
     kind: str  # Apprise's notification type
+
+    def omit_single_node(self, nodes: Sequence[str]) -> Message:
+        title, body = omit_single_node(self.title, nodes), omit_single_node(self.body, nodes)
+        return Message(title, body, self.kind)
 
 
 def select_most_urgent(incidents: Iterable[Incident]) -> list[Incident]:

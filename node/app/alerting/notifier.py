@@ -117,9 +117,10 @@ class AlertNotifier:
         node = self._core.settings.node
         if not self._targets:
             raise ClientError(
-                f"{node} has no alert targets: set HOLDFAST_ALERT_URLS and restart it"
+                f"{node} has no alert targets, so it notifies no one. Set HOLDFAST_ALERT_URLS, restart the node, "
+                "and test again"
             )
-        message = build_test_message(node)
+        message = build_test_message(node).omit_single_node(self._core.node_names)
         sends = (delivery.send_message(target.url, message) for target in self._targets)
         errors = await asyncio.gather(*sends)
         for target, error in zip(self._targets, errors, strict=True):
@@ -295,6 +296,7 @@ class AlertNotifier:
     async def _deliver(self, target: _Target, incidents: list[Incident]) -> None:
         offline = list(filter(self._core.membership.is_offline, self._core.peers.peers))
         message = build_message(incidents, self._describe_failures(without=target), offline)
+        message = message.omit_single_node(self._core.node_names)
         error = await delivery.send_message(target.url, message)
         self._record_result(target, error)
         if not error:

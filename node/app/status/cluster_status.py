@@ -129,6 +129,7 @@ class ClusterStatusReporter:
             lifecycle=repair_status.describe_lifecycle(online),
             holds=_summarize_usage(engine.usages.total, uploads) if engine is not None else None,
             standby=self.standby_status(),
+            alert_targets=alert_status.list_alert_targets(online),
         )
 
     def standby_status(self) -> models.Standby | None:

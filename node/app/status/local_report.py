@@ -111,8 +111,10 @@ class LocalReporter:
             self._build_drive_report(drive) for drive in node.core.dispatcher.local_drives()
         )
         maintenance = node.maintenance
+        # Any other part of a URL, even the host, can be a token.
+        schemes = tuple(url.value.partition(":")[0] for url in node.core.settings.alert_urls)
         if maintenance is None:
-            return NodeReport(drives)
+            return NodeReport(drives, alert_schemes=schemes)
         status, resolver = maintenance.repairs.status, maintenance.resolver.status
         moving = maintenance.rebalancer.status
         now = node.core.clock.monotonic()
@@ -153,6 +155,8 @@ class LocalReporter:
             oldest_repairable_s=status.oldest_repairable_s,
             closing_paths=self._list_closing_paths(),
             standby=self.get_standby_status(),
+            alert_schemes=schemes,
+            replication_causes=maintenance.replication.status.causes,
         )
 
     def get_standby_status(self) -> StandbyStatus | None:

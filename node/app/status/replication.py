@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import asdict
 
@@ -26,8 +27,7 @@ class ReplicationReporter:
     async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
         maintenance = require_maintenance(self._node)
         reports = self._exchange.reports_of_online_nodes()
-        reason = find_blocked_reason(reports)
-        status = await fetch_replication_status(maintenance, bucket, reason, deadline=deadline)
+        status = await fetch_replication_status(maintenance, bucket, reports, deadline=deadline)
         runs = (run for report in reports.values() for run in report.jobs or ())
         blocked = max((run.blocked for run in runs if run.subject == name_scan(bucket)), default="")
         if maintenance.engine.scheduler.controls.is_paused("resync"):
@@ -45,28 +45,31 @@ class ReplicationReporter:
 
 
 async def fetch_replication_status(
-    maintenance: Maintenance, bucket: str, problem: str, *, deadline: float
+    maintenance: Maintenance, bucket: str, reports: Mapping[str, NodeReport], *, deadline: float
 ) -> models.ReplicationStatus:
-    """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
+    """Returns the bucket's status. Raises if the bucket has no rules."""
     info = await maintenance.engine.objects.head_bucket(bucket, deadline=deadline)
     if REPLICATION not in info.settings:
         raise CodedError(
-            "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
+            "ReplicationConfigurationNotFoundError",
+            f"{bucket} is not replicated: it has no replication configuration",
         )
     queued = await maintenance.replication_backlog.count_queued(bucket, deadline=deadline)
     engine = maintenance.engine
     # The scan is read first: once it has finished, the reports have its result.
     scan = await engine.resync_scans.read(bucket, deadline=deadline)
-    reports = await engine.replication_reports.read(info, deadline=deadline)
+    found = await engine.replication_reports.read(info, deadline=deadline)
     now_s = engine.cluster.clock.now()
     destinations = [
-        _describe_destination(name, queued.get(name), reports.get(name, DestinationReport()), now_s)
-        for name in sorted(reports.keys() | queued.keys())
+        _describe_destination(name, queued.get(name), found.get(name, DestinationReport()), now_s)
+        for name in sorted(found.keys() | queued.keys())
     ]
+    is_standby = engine.write_gate.is_standby  # its faults are then from before a switch
     return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),
-        problem=problem if queued else "",
+        problem="" if is_standby else find_blocked_reason(reports, bucket, queued),
+        is_standby=is_standby,
         migrating=MIGRATION in info.settings,
         resync=models.ResyncProgress(
             begun_s=scan.begun_s or None,
@@ -105,5 +108,17 @@ def _describe_destination(
     )
 
 
-def find_blocked_reason(reports: Mapping[str, NodeReport]) -> str:
-    return max(each.replication_problem for each in reports.values())
+def find_blocked_reason(
+    reports: Mapping[str, NodeReport], bucket: str, destinations: Collection[str]
+) -> str:
+    """Returns why the bucket's versions are not sent to the `destinations` that they are queued for, or ""."""
+
+    def select(report: NodeReport) -> str:
+        if (causes := report.replication_causes) is None:
+            return report.replication_problem
+        texts = (causes.get(name, "") for name in (*sorted(destinations), ""))
+        # Several buckets may share a destination, and the failure of one object begins with its BUCKET/KEY.
+        named = ((text, re.match(r"([^\s/]+)/", text)) for text in texts if text)
+        return "; ".join(text for text, source in named if not source or source[1] == bucket)
+
+    return max(map(select, reports.values()), default="") if destinations else ""

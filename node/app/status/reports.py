@@ -129,6 +129,10 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     settings: dict[str, bytes] = {}  # digests of those that must be equal; also only for peers
     originals_problem: str = ""  # why the objects that only MinIO's files have are degraded
     standby: StandbyStatus | None = None  # only from the leader
+    alert_schemes: tuple[str, ...] | None = None  # None from an older node
+    replication_causes: dict[str, str] | None = (
+        None  # `replication_problem` by destination; likewise
+    )
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -10,11 +10,11 @@ from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
-    add_commands,
-    add_connection_options,
+    Command,
     print_json,
 )
 from node.cli.client import decode_response
+from node.cli.drive_paths import resolve_drive
 from node.cli.layout.confirmation import ChangeOptions, run_change
 from node.cli.layout.output import print_layout
 from node.cli.layout.progress import LayoutWatcher
@@ -22,16 +22,18 @@ from node.cli.layout.progress import LayoutWatcher
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 Wait = Annotated[
     bool,
-    typer.Option("--wait", help="Show progress until the change ends. Ctrl-C does not cancel it."),
+    typer.Option(
+        "--wait", help="Show progress until the change is complete. Ctrl-C does not cancel it."
+    ),
 ]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print the plan.")]
-Weaker = Annotated[bool, typer.Option("--weaker", help="Accept a lower fault tolerance.")]
+Weaker = Annotated[bool, typer.Option("--weaker", help="Accept less redundancy than now.")]
 Lost = Annotated[
     bool,
     typer.Option(
         "--lost",
         help="It has failed for good: give it up, and rebuild its data elsewhere. "
-        "With --wait, exits with code 1 if that data fits nowhere, once any running change has ended.",
+        "With --wait, exits with code 1 if no other drive can take that data.",
     ),
 ]
 Force = Annotated[
@@ -40,20 +42,14 @@ Force = Annotated[
 ]
 
 
-def build_layout_app() -> typer.Typer:
-    app = typer.Typer(
-        help="Show the capacity, what limits it and the progress of a change, or change the erasure code.",
-        pretty_exceptions_enable=False,
-        invoke_without_command=True,
-    )
-    app.callback()(add_connection_options(_show_layout))
-    add_commands(app, {"set": _set_code, "cancel": _cancel_change})
-    return app
-
-
 def _show_layout(
     api: AdminApi, context: typer.Context, wait: Wait = False, as_json: AsJson = False
 ) -> None:
+    """Show or change how objects are spread over the drives.
+
+    Without a command, it shows the erasure code, the capacity, which failures the objects survive, and the progress of
+    a change.
+    """
     if context.invoked_subcommand is None:
         response = LayoutWatcher(api.config).wait() if wait else api.request("GET", "/layout")
         if as_json:
@@ -73,10 +69,12 @@ def _set_code(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Spread the objects over all drives by their size, online and with this erasure code.
+    """Set the erasure code, such as 1+1 for a mirror.
 
-    It needs at least K+M drives, and tolerates M failed ones. Another code rewrites every object. The present code
-    moves only what puts unused space to use.
+    K+M splits each object into K data shards and adds M parity shards, each on another drive. That needs at least K+M
+    drives, and objects survive the failure of M of them. Clients keep working during the change.
+
+    A new code rewrites every object. Setting the present code again spreads the objects over unused space.
     """
     run_change(api, "code", {"code": code}, ChangeOptions(yes, wait, dry_run, as_json, weaker))
 
@@ -89,9 +87,10 @@ def _cancel_change(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Cancel the running change. Its current step ends first, and then the objects move back.
+    """Cancel the running change, and move the objects back.
 
-    Leaving drives and nodes stay, and added drives become spares. --lost cannot be undone.
+    Its current step finishes first. Drives and nodes that were being removed stay, and added drives become spares.
+    A removal with --lost cannot be undone.
     """
     run_change(api, "cancel", {}, ChangeOptions(yes, wait, dry_run, as_json, weaker))
 
@@ -102,7 +101,7 @@ def add_drives(
         list[str],
         typer.Argument(
             metavar="[NODE:]PATH...",
-            help="Absolute paths of empty directories. In a cluster, name the node.",
+            help="Empty folders. A relative path works on the node's machine. In a cluster, put NODE: in front.",
         ),
     ],
     yes: Yes = False,
@@ -110,11 +109,13 @@ def add_drives(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Add drives of any size, and move a share of the objects to them.
+    """Add drives of any size, for more space or redundancy.
 
-    The erasure code stays, and the tolerance never falls. A drive that would add nothing stays a spare until more
-    are added, another fails, or `holdfast layout set` uses it.
+    It shows a plan and asks first. A share of the objects then moves to the new drives, with the same erasure code.
+    A drive that would add nothing stays an unused spare until more are added, another fails, or `holdfast layout set`
+    uses it. To turn one drive into a mirror, add a second and run `holdfast layout set 1+1`.
     """
+    drives = [resolve_drive(api, each) for each in drives]
     run_change(api, "drives/add", {"drives": drives}, ChangeOptions(yes, wait, dry_run, as_json))
 
 
@@ -132,8 +133,11 @@ def remove_drive(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Move a drive's data to other drives, and remove it. Keep it connected until the change has ended."""
-    body = {"drive": drive, "lost": lost, "force": force}
+    """Move a drive's data to other drives, and remove it.
+
+    Keep it connected until the change is complete. If it has failed, add --lost.
+    """
+    body = {"drive": resolve_drive(api, drive, may_be_id=True), "lost": lost, "force": force}
     run_change(api, "drives/remove", body, ChangeOptions(yes, wait, dry_run, as_json, weaker))
 
 
@@ -150,9 +154,14 @@ def remove_nodes(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Move a node's data to other nodes, and remove it. Keep it running until the change has ended.
+    """Move a node's data to other nodes, and remove it.
+
+    Keep it running until the change is complete. If it has failed, add --lost.
 
     If half of the nodes are lost, name them all in one command, and make sure that they stay off.
     """
     body = {"nodes": nodes, "lost": lost, "force": force}
     run_change(api, "nodes/remove", body, ChangeOptions(yes, wait, dry_run, as_json, weaker))
+
+
+COMMANDS: dict[str, Command] = {"": _show_layout, "set": _set_code, "cancel": _cancel_change}

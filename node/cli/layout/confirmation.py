@@ -9,6 +9,7 @@ from typing import NoReturn
 import typer
 
 from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
+from node.base.model.single_node import omit_single_node
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, print_json
 from node.cli.client import TIMEOUT_S, AdminClient, RequestFailed, decode_response
@@ -37,14 +38,25 @@ def run_change(api: AdminApi, route: str, body: dict[str, object], options: Chan
     if options.as_json:
         print_json(response)
     elif plan.applied:
-        print_line("Applied." if watcher else "Applied. `holdfast layout` shows the progress.")
+        follow = (
+            "Ctrl-C does not cancel it."
+            if watcher
+            else "To follow it, run `holdfast layout --wait`."
+        )
+        print_line(f"The change has started, and runs in the background. {follow}")
     if watcher:
         layout = decode_response(responses.Layout, watcher.wait(plan.revision))
         if not options.as_json:
-            print_line("The change has ended.")
+            if plan.applied:
+                print_line("The change is complete. This is the layout now:")
             print_summary(layout)
-        if body.get("lost") and (lost := ", ".join(layout.lost)):
-            print_line(f"Redundancy is not restored: the data of {lost} fits nowhere.", err=True)
+        if body.get("lost") and layout.lost:
+            lost = omit_single_node(", ".join(layout.lost), (node.id for node in layout.nodes))
+            print_line(
+                f"Redundancy is not restored: no other drive can take the data of {lost}. "
+                "Add one with `holdfast drive add`.",
+                err=True,
+            )
             raise typer.Exit(1)
 
 
@@ -57,6 +69,8 @@ def _plan_and_apply(
         plan = decode_response(responses.LayoutPlan, response)
         for line in format_plan(plan) if plan.steps else ["There is nothing to change."]:
             print_line(line, err=options.as_json)
+        if options.dry_run and plan.steps:
+            print_line("Nothing was changed, because of --dry-run.", err=options.as_json)
         if options.dry_run or not plan.steps:
             return response
         _require_confirmation(plan, options)
@@ -76,7 +90,7 @@ def _plan_and_apply(
 
 def _require_confirmation(plan: responses.LayoutPlan, options: ChangeOptions) -> None:
     if plan.weaker and not options.weaker:
-        _refuse("This lowers the fault tolerance. To accept that, add --weaker.")
+        _refuse("Your objects would have less redundancy than now. To accept that, add --weaker.")
     if options.yes:
         return
     if not sys.stdin.isatty():

@@ -43,7 +43,7 @@ class LayoutWatcher:
         printed_at = 0.0
         while (layout := self._poll(revision)).pending:
             if layout.pending != pending or time.monotonic() - printed_at >= _PRINT_INTERVAL_S:
-                lines = format_progress(layout) + [f"warning: {p}" for p in layout.problems]
+                lines = format_progress(layout) + [f"Warning: {p}" for p in layout.problems]
                 for line in (each for each in lines if each not in printed):
                     print_line(f"  {line}", err=True)
                 pending, printed, printed_at = layout.pending, lines, time.monotonic()

@@ -15,10 +15,9 @@ from node.cli.admin_requests import (
     AdminApi,
     AsJson,
     Command,
-    add_commands,
-    add_connection_options,
     print_json,
 )
+from node.cli.arguments import duration_option
 from node.cli.client import RequestFailed, decode_response
 from node.cli.standby.promote import promote
 from node.cli.standby.requests import Yes, confirm, format_time, read_status, send_command
@@ -31,7 +30,7 @@ _WAIT_HELP = "First wait until the standby has every write that is older than th
 _CHECK_HELP = "Exit with code 1 unless a complete standby is following and you have nothing to do."
 Timeout = Annotated[
     int,
-    typer.Option(min=1, metavar="SECONDS", help="Stop waiting after this time, with exit code 1."),
+    duration_option(help="Stop waiting after this time, with exit code 1.", plain_unit="s"),
 ]
 OwnUrls = Annotated[
     list[str] | None,
@@ -45,27 +44,6 @@ OwnUrls = Annotated[
 ]
 
 
-def build_standby_app() -> typer.Typer:
-    app = typer.Typer(
-        help="Show the standby: a second store that follows this one and can take its place. "
-        "Its commands set it up and promote it.",
-        pretty_exceptions_enable=False,
-        invoke_without_command=True,
-    )
-    app.callback()(add_connection_options(_show_standby))
-    commands: dict[str, Command] = {
-        "invite": _invite,
-        "follow": _follow,
-        "promote": promote,
-        "verify": _verify,
-        "unsent": show_unsent,
-        "address": _set_address,
-        "remove": _remove,
-    }
-    add_commands(app, commands)
-    return app
-
-
 def _show_standby(
     api: AdminApi,
     context: typer.Context,
@@ -74,6 +52,11 @@ def _show_standby(
     check: Annotated[bool, typer.Option("--check", help=_CHECK_HELP)] = False,
     as_json: AsJson = False,
 ) -> None:
+    """Keep a second store that can take over from this one.
+
+    The standby is a read-only copy of all objects, users and settings, which follows the primary store. Without a
+    command, this shows the link between the two, and how far the standby is behind.
+    """
     if context.invoked_subcommand is not None:
         if api.endpoint or api.console or wait or check or as_json or timeout != DEFAULT_TIMEOUT_S:
             raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
@@ -117,10 +100,10 @@ def _fetch_unsent_names(api: AdminApi, count: int) -> list[str]:
 
 
 def _invite(api: AdminApi, urls: OwnUrls = None, as_json: AsJson = False) -> None:
-    """Print a token with which an empty store becomes this store's standby. Only root can do this.
+    """Print a token for setting up a standby of this store.
 
-    The token gives its holder all data and all keys. A new invitation revokes the previous one. If the output is not a
-    terminal, it is only the token.
+    Only the root user can do this. The token gives its holder all data and all keys. A new invitation revokes the
+    previous one. If the output is not a terminal, it is only the token.
     """
     response = send_command(api, "POST", "/invite", {"urls": urls or []})
     if as_json:
@@ -137,7 +120,7 @@ def _invite(api: AdminApi, urls: OwnUrls = None, as_json: AsJson = False) -> Non
         "",
         f"  holdfast standby follow {'TOKEN' if is_piped else found.token}",
         "",
-        f"The token works once, until {format_time(found.expires_s)}. Keep it secret: it yields all data and keys.",
+        f"The token works once, until {format_time(found.expires_s)}. Keep it secret: it opens all data and keys.",
     ):
         print_line(line, err=is_piped)
 
@@ -149,7 +132,10 @@ def _follow(
     ],
     urls: OwnUrls = None,
 ) -> None:
-    """Make this empty store the read-only standby of the store that printed the token. Only root can do this."""
+    """Make this empty store the standby of another.
+
+    It becomes a read-only copy of the store that printed the token. Only the root user can do this.
+    """
     try:
         token = text_files.read_stdin() if token == "-" else token
     except (OSError, ValueError) as error:
@@ -162,9 +148,10 @@ def _follow(
 
 
 def _verify(api: AdminApi, timeout: Timeout = DEFAULT_TIMEOUT_S) -> None:
-    """Compare the listings of both stores now, correct the standby, and wait for the result.
+    """Compare both stores now, and correct the standby.
 
-    Run it on either store. The comparison continues if you interrupt this command.
+    Run it on either store. It compares their listings, and waits for the result.
+    The comparison continues if you interrupt this command.
     """
     before = decode_response(responses.Standby, send_command(api, "POST", "/verify"))
 
@@ -188,7 +175,7 @@ def _set_address(
     api: AdminApi,
     urls: Annotated[list[str], typer.Argument(metavar="URL...", help="Its S3 endpoints.")],
 ) -> None:
-    """Tell this store the new address of the other store. Only root can do this."""
+    """Tell this store the new address of the other store. Only the root user can do this."""
     status = decode_response(
         responses.Standby, send_command(api, "PUT", "/address", {"urls": urls})
     )
@@ -196,7 +183,7 @@ def _set_address(
 
 
 def _remove(api: AdminApi, yes: Yes = False) -> None:
-    """End the link, or withdraw an invitation. Run it on the primary. Only root can do this.
+    """End the link, or withdraw an invitation. Run it on the primary. Only the root user can do this.
 
     No data is deleted. The standby stays read-only until you promote it and run this command there too.
     """
@@ -210,3 +197,15 @@ def _remove(api: AdminApi, yes: Yes = False) -> None:
         confirm("End the link?", yes)
     send_command(api, "DELETE", "")  # a standby refuses, and says what to do
     print_line("This store has no standby now.")
+
+
+COMMANDS: dict[str, Command] = {
+    "": _show_standby,
+    "invite": _invite,
+    "follow": _follow,
+    "verify": _verify,
+    "promote": promote,
+    "unsent": show_unsent,
+    "address": _set_address,
+    "remove": _remove,
+}

@@ -25,7 +25,7 @@ def promote(
     yes: Yes = False,
     force: Annotated[bool, typer.Option("--force", help=_FORCE_HELP)] = False,
 ) -> None:
-    """Make this standby the primary. Run it on the standby. Only root can do this.
+    """Make this standby the primary. Run it on the standby. Only the root user can do this.
 
     If the primary responds, this is a planned switch: no write is lost, and the primary becomes the standby. Otherwise
     it is a failover, and the newest writes may be missing. The command says which it is, and asks.

@@ -17,7 +17,7 @@ from node.cli.terminal_output import print_line
 
 _MEANINGS = {
     UnsentKind.KEPT: "the object is still in its bucket at this store. Download it, and upload it to the primary",
-    UnsentKind.MOVED: f"the object is now {UNSENT_BUCKET}/BUCKET/KEY at this store. Download it as root. "
+    UnsentKind.MOVED: f"the object is now {UNSENT_BUCKET}/BUCKET/KEY at this store. Download it as the root user. "
     "A name above 1,024 bytes is cut, and ends with ~ and a hash",
     UnsentKind.UNDONE: "a deletion or another change was undone. Repeat it at the primary",
     UnsentKind.IDENTITY: "a change of a user, key or policy was undone. Repeat it at the primary",
@@ -34,9 +34,10 @@ def show_unsent(
     yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
-    """List the writes that this store accepted as the primary, but had not sent before a failover.
+    """List the writes that a failover left behind.
 
-    Run it on the former primary. Only root can do this.
+    Run it on the former primary, which had accepted them but not sent them yet.
+    Only the root user can do this.
     """
     if discard:
         _discard(api, yes)

@@ -91,6 +91,8 @@ def _measure_filled_slot_bytes(layout: ClusterLayout, facts: Facts, erasure_set:
 
 def _describe_missing(layout: ClusterLayout, facts: Facts, node: str, sizes: Counter[str]) -> str:
     places = [f"on {node} (`holdfast drive add`)"] if node in layout.nodes else []
+    if len(layout.members) == 1:
+        places = ["(`holdfast drive add PATH`)"]
     if not places or measure_intended_spread(layout).read_nodes:
         places.append("on a new node (`holdfast node invite`)")
     drives = f"{len(sizes)} more drives" if len(sizes) > 1 else "another drive"
@@ -119,7 +121,7 @@ def _suggest_ending_step(layout: ClusterLayout, facts: Facts) -> str:
     rebuilt = recovery.hand_over_slots(layout, facts, slots, may_weaken=True)
     first = "add a drive to any node and " if recovery.list_lost_target_slots(rebuilt) else ""
     command = f"holdfast layout set {format_code(layout.final_plan[0].geometry)} --weaker"
-    return f"; to accept a lower tolerance until the objects have moved, {first}run `{command}`"
+    return f"; to accept less redundancy until the objects have moved, {first}run `{command}`"
 
 
 def _has_only_mirrors_to_rebuild(layout: ClusterLayout, absent: Collection[str]) -> bool:

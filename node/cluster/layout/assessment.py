@@ -12,6 +12,7 @@ from erasure.planning.model import Plan
 from erasure.planning.spread import Spread, find_lowest_spread, measure_spread
 from erasure.planning.transfers import list_transfers, measure_movement
 from erasure.survival import ClusterTolerance
+from node.base.model.redundancy import Failures
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import LayoutDrive, MemberState
@@ -48,6 +49,15 @@ class Assessment:
     tolerance: ClusterTolerance
     spread: Spread
     limiting_drive: LayoutDrive | None  # the first one to fill up
+
+    @property
+    def read_failures(self) -> Failures:
+        return Failures(self.tolerance.read_drives, self.spread.read_nodes, self.spread.read_sites)
+
+    @property
+    def write_failures(self) -> Failures:
+        spread = self.spread
+        return Failures(self.tolerance.write_drives, spread.write_nodes, spread.write_sites)
 
 
 def assess(layout: ClusterLayout, facts: Facts) -> Assessment:

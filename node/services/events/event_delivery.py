@@ -111,10 +111,14 @@ class _Backoff:
 
 @dataclass(slots=True)
 class DeliveryStatus:
-    """The number of queued events by target, and the current failure. Only the leader node fills it in."""
+    """The number of queued events by target, and the current failure. Only the leader node fills it in.
+
+    `causes` has the parts of `problem` by target. Those under "" are not of one target.
+    """
 
     waiting: Counter[str] = field(default_factory=Counter)
     problem: str = ""
+    causes: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -179,7 +183,7 @@ class DeliveryJob:
         except* HoldfastError as errors:  # documents are read concurrently
             if self._sender.targets:  # without any, a slow or failed poll delays nothing
                 reason = errors.exceptions[0]
-                self._report_problem(f"cannot read or update the outboxes: {reason}")
+                self._report_problem({"": f"cannot read or update the outboxes: {reason}"})
 
     def stop(self) -> None:
         """Cancels the deliveries in progress. The next leader node repeats them."""
@@ -189,7 +193,9 @@ class DeliveryJob:
         self._state = _DeliveryState()
         self.status = DeliveryStatus()
 
-    def _report_problem(self, problem: str) -> None:
+    def _report_problem(self, causes: dict[str, str]) -> None:
+        self.status.causes = {target: text for target, text in causes.items() if text}
+        problem = "; ".join(self.status.causes.values())
         if problem and problem != self.status.problem:
             self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
@@ -198,8 +204,8 @@ class DeliveryJob:
 
     def _report_failing_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
-        problems = [text for _, text in sorted(self._state.problems.items())]
-        self._report_problem("; ".join(problems + self._sender.list_problems()))
+        of_nodes = "; ".join(self._sender.list_problems())
+        self._report_problem(dict(sorted(self._state.problems.items())) | {"": of_nodes})
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + EVENTS_DEADLINE_S
@@ -350,7 +356,7 @@ class DeliveryJob:
                 try:
                     retry_at = await self._send_next_event(state, lane)
                 except HoldfastError as error:
-                    self._report_problem(str(error))
+                    self._report_problem({"": str(error)})
                 finally:
                     state.backlog.return_lane(lane, retry_at)
                     # This also removes a count of zero.

@@ -173,6 +173,11 @@ class RemoteBucketSetup:
             )
         elif source.encryption and not state.encryption:
             report.changes.append(f"enable default encryption (SSE-S3) on {name}")
+            if self._kind is ServerKind.MINIO:  # only the attempt would show whether it has one
+                report.warnings.append(
+                    f"if this MinIO has no key management service (KMS), the copies in {name} "
+                    "will be stored unencrypted"
+                )
         if state.expires:
             report.warnings.append(f"{name} has lifecycle rules, which also apply to the copies")
 

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 
-from node.base.errors import HoldfastError
+from node.base.errors import HoldfastError, Unavailable
 from node.base.model.standby import ALL_VERSIONS, Change
 from node.services.standby.documents import Moment
 
@@ -21,6 +21,13 @@ _FIRST_RETRY_S, _MAX_RETRY_S = 0.25, 10.0
 _FAILURES_BEFORE_REPORT = 3
 
 _Name = tuple[str, str]  # a bucket and a key, or "" for the bucket itself
+
+
+def describe_error(error: HoldfastError) -> str:
+    """Full drives refuse a write like offline ones, so the error's own text speaks of a quorum."""
+    if isinstance(error, Unavailable) and error.drives_full:
+        return "the standby is out of space. Add a drive to it with `holdfast drive add`"
+    return str(error)
 
 
 @dataclass(eq=False, slots=True)
@@ -110,7 +117,7 @@ class CopyQueue:
             try:
                 await self._copy(work)
             except HoldfastError as error:
-                self._retry_later(work, str(error))
+                self._retry_later(work, describe_error(error))
             else:
                 self._finish(work)
 

@@ -32,7 +32,7 @@ from node.services.standby import messages, roles
 from node.services.standby.bucket_copier import BucketCopier, BucketOutcome
 from node.services.standby.change_log import ChangeReader, LoggedChange, LogPage
 from node.services.standby.comparisons import MAX_COMPARISONS, Comparisons
-from node.services.standby.copy_queue import CopyQueue, Work
+from node.services.standby.copy_queue import CopyQueue, Work, describe_error
 from node.services.standby.coverage import StoreFacts, list_uncovered
 from node.services.standby.documents import (
     ALL_BUCKETS,
@@ -340,7 +340,7 @@ class Follower:
         waiting = [work.before for work in self._queue]
         waiting += [each.before for each in running.values() if each.cursor.is_needed]
         state.complete = max(state.complete, min(self._polled, self._identities_read, *waiting))
-        errors = [*map(str, self._errors.values()), self._queue.describe_failures()]
+        errors = [*map(describe_error, self._errors.values()), self._queue.describe_failures()]
         errors += [each.error for each in running.values()]
         if self._services.job.paused:
             errors.append("The job is paused. Run `holdfast jobs resume standby` on the standby.")

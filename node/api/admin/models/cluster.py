@@ -265,6 +265,7 @@ class ClusterStatus(ApiModel):
     `write_ready` requires a write quorum and free space. `unreadable` counts up to 1,000 object versions.
     `layout` is None until the upgrade is finalized. `actions` and `notices` repeat parts of `problems`.
     `standby` is None without a link. Being a standby does not affect `write_ready`.
+    `alert_targets` has the URL schemes of the online nodes' alert targets, and is None while that is unknown.
     """
 
     cluster_id: str
@@ -288,6 +289,7 @@ class ClusterStatus(ApiModel):
     problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] = ()
     standby: Standby | None = None
+    alert_targets: tuple[str, ...] | None = None
 
 
 class Lock(ApiModel):

@@ -64,10 +64,12 @@ class ReplicationStatus(ApiModel):
     """The replication status of one bucket. `problem` is set while replication is blocked.
 
     While `migrating`, the backlog omits the versions that a migration, takeover or restore has yet to copy.
+    `is_standby` means that this store sends nothing, because its primary does.
     """
 
     bucket: str
     destinations: tuple[DestinationBacklog, ...] = ()
     problem: str = ""
     migrating: bool = False
+    is_standby: bool = False
     resync: ResyncProgress = ResyncProgress()

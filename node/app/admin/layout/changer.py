@@ -23,7 +23,7 @@ from node.app.status.drive_facts import derive_facts, list_online_drives
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_layout
 from node.app.status.layout.suggestions import suggest_codes
-from node.app.status.layout.summary import omit_lost_drives
+from node.app.status.layout.summary import omit_lost_drives, shorten_names
 from node.app.status.reports import DriveReport, SlotReport
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.cluster.drives.format_file import ClusterLayout, LayoutEdit
@@ -108,7 +108,7 @@ class LayoutChanger:
         advice = await run(suggest_codes, planned, self._drives)
         for code in set(plan.before.codes) - set(plan.after.codes):  # the operator is leaving it
             advice = tuple(line for line in advice if f"set {code}`" not in line)
-        return plan.model_copy(update={"advice": advice})
+        return plan.model_copy(update={"advice": shorten_names(self._layout, advice)})
 
     async def _plan_or_apply(
         self,

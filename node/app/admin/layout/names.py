@@ -50,7 +50,12 @@ def parse_drive_location(layout: ClusterLayout, text: str) -> tuple[str, str]:
 
 
 def find_drive(layout: ClusterLayout, text: str) -> LayoutDrive:
-    if "/" in text:
+    if text.startswith("/"):
+        path = posixpath.normpath(f"/{text.lstrip('/')}")
+        found = [drive for drive in layout.drives if drive.path == path]
+        if len({drive.node for drive in found}) > 1:
+            raise ClientError(f"name the node of {path}, as in {found[0].node}:{path}")
+    elif "/" in text:
         location = parse_drive_location(layout, text)
         found = [drive for drive in layout.drives if (drive.node, drive.path) == location]
     else:

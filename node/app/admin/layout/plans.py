@@ -20,11 +20,11 @@ from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import lost_targets
 from node.app.status.layout.summary import (
     assess_intact,
-    describe_tolerance,
     explain_spare,
     is_weaker,
     name_drives,
     omit_lost_drives,
+    shorten_names,
     summarize,
 )
 from node.app.status.reports import DriveReport
@@ -71,11 +71,14 @@ def build_plan(
     weaker = is_weaker(after, before)
     if _is_cancelled(before, after):  # the goal's tolerance was never reached
         weaker = weaker and is_weaker(after, replace(before, plan=before.undo_plan))
-    notes = ["lower until the lost shards are rebuilt"] if online else []
+    notes = ["the redundancy is lower until the lost shards are rebuilt"] if online else []
     if weaker and before.planned_drives & list_lost_drives(before):
-        notes.append(f"before drives were lost: {describe_tolerance(assess_intact(before, {}))}")
+        intact = assess_intact(before, {}).read_failures
+        notes.append(
+            f"before drives were lost, objects survived the failure of {str(intact) or 'none'}"
+        )
     if is_target_weaker := lost_targets.is_rebuilt_weaker(before, after):
-        notes.append("lower until the objects have moved")
+        notes.append("the redundancy is lower until the objects have moved")
     weaker = weaker or bool(online) or is_target_weaker
     abandoned = list(lost_targets.list_warnings(before, after))
     warnings = (*warnings, *online, *(abandoned or _list_write_outages(before, given_up, facts)))
@@ -89,19 +92,22 @@ def build_plan(
     shared = _list_shared_disks(before, after, drives)
     active = [str(drive) for drive in after.drives if drive.state is MemberState.ACTIVE]
     risks = warnings, weaker, len(missing), bool(shared)
-    content = members, bool(steps), active, result.codes, result.tolerance.description, risks
+    tolerance = result.tolerance.model_dump(exclude={"description"})
+    content = members, bool(steps), active, result.codes, tolerance, risks
     digest = blake2b(msgspec.msgpack.encode(content), digest_size=12).hexdigest()
     return models.LayoutPlan(
         id=f"{digest}-{result.capacity_bytes}-{_measure_most_movement_percent(before, after)}",
         revision=before.revision,
-        steps=steps,
+        steps=shorten_names(before, steps),
         before=summarize(before, drives, known),
         after=result,
         bytes_to_move=estimate_bytes_to_move(before, after, facts),
         share_to_move=measure_moving_share(after.current_plan, after.final_plan),
         weaker=weaker,
         tolerance_note="; ".join(notes),
-        warnings=(*warnings, *shared, *missing, *_list_tight_drives(before, after, facts)),
+        warnings=shorten_names(
+            before, (*warnings, *shared, *missing, *_list_tight_drives(before, after, facts))
+        ),
     )
 
 
@@ -197,9 +203,10 @@ def _list_data_steps(before: ClusterLayout, after: ClusterLayout) -> Iterator[st
         yield "cancel the change: finish its running step, and then move the objects back"
     elif after.plan != before.plan:
         nodes = {after.drives_by_id[drive].node for drive in after.planned_drives}
+        where = f" of {format_count(len(nodes), 'node')}" if len(before.nodes) > 1 else ""
         yield (
             f"store the objects as {format_code(after.final_plan[0].geometry)} on "
-            f"{format_count(len(after.planned_drives), 'drive')} of {format_count(len(nodes), 'node')}"
+            f"{format_count(len(after.planned_drives), 'drive')}{where}"
         )
     spares = defaultdict[str, list[str]](list)
     for drive in (each for each in after.drives if not each.is_evicted):

@@ -14,7 +14,7 @@ from node.app.status.interfaces import NodeStatusSource, require_layout
 from node.app.status.job_progress import describe_rebuild
 from node.app.status.layout.advisor import LayoutAdvisor, Outlook
 from node.app.status.layout.progress import describe_progress, list_space_problems, measure_progress
-from node.app.status.layout.summary import summarize
+from node.app.status.layout.summary import shorten_names, summarize
 from node.app.status.nodes import describe_drives
 from node.app.status.pools import describe_rebalance_progress
 from node.app.status.reports import NodeReport
@@ -58,9 +58,7 @@ class LayoutOverview:
         layout, reports = require_layout(self._node), self._exchange.reports_of_online_nodes()
         notes, advice = self.describe_notes() or models.LayoutNotes(), self._get_advice()
         is_paused = maintenance.engine.scheduler.is_paused("rebuild")
-        rebuild = (
-            "waits for `holdfast jobs resume rebuild`" if is_paused else "receives rebuilt shards"
-        )
+        rebuild = "waits for `holdfast jobs resume rebuild`" if is_paused else "is being rebuilt"
         members = (each for each in layout.members if each.state is not MemberState.REMOVED)
         move = describe_rebalance_progress(reports) if layout.former_ranges else None
         loads = measure_loads(layout.final_plan)
@@ -72,7 +70,9 @@ class LayoutOverview:
                 layout, list_online_drives(reports), self._exchange.list_known_drives()
             ),
             nodes=tuple(self._describe_node(each, reports.get(each.id), loads) for each in members),
-            pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
+            pending=shorten_names(
+                layout, (*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding))
+            ),
             cancellable=bool(layout.undo_plan) or any(drive.is_new for drive in layout.spares),
             progress=await self._measure_progress(layout, move),
             move=move,
@@ -82,8 +82,10 @@ class LayoutOverview:
                 for run in report.list_runs("rebuild")
             ),
             lost=notes.lost,
-            problems=(*notes.problems, *list_space_problems(layout, reports)),
-            advice=(*notes.notes, *advice),
+            problems=shorten_names(
+                layout, (*notes.problems, *list_space_problems(layout, reports))
+            ),
+            advice=shorten_names(layout, (*notes.notes, *advice)),
         )
 
     async def _measure_progress(

@@ -11,7 +11,7 @@ from node.api.admin import models
 from node.app.maintenance import Maintenance
 from node.app.status.layout import lost_targets
 from node.app.status.layout.advisor import Outlook
-from node.app.status.layout.summary import name_drives
+from node.app.status.layout.summary import name_drives, shorten_names
 from node.app.status.reports import NodeReport
 from node.base.limits import MIB
 from node.base.model.quantities import format_duration
@@ -47,23 +47,29 @@ def describe_progress(
         s.id for r in reports.values() for d in r.drives for s in d.slots if s.is_rebuilding
     }
     return models.LayoutNotes(
-        pending=(
-            *_list_change_steps(layout, maintenance),
-            *_list_voter_steps(layout, reports),
-            *_list_starting_spares(layout, reports),
-            *list_closing_drives(layout, reports),
+        pending=shorten_names(
+            layout,
+            (
+                *_list_change_steps(layout, maintenance),
+                *_list_voter_steps(layout, reports),
+                *_list_starting_spares(layout, reports),
+                *list_closing_drives(layout, reports),
+            ),
         ),
         rebuilding=tuple(dict.fromkeys(_list_rebuilding_drives(layout, maintenance, reports))),
         lost=tuple(sorted({str(d) if d.node in layout.nodes else d.node for d in lost})),
         evicted=tuple(evicted),
-        problems=(
-            *lost_targets.list_remedies(layout, set(controller.watch.failed), rebuilding),
-            *outlook.missing,
-            *controller.takeover_problems,
-            *_list_coming_recoveries(layout, controller.watch, reports, outlook),
+        problems=shorten_names(
+            layout,
+            (
+                *lost_targets.list_remedies(layout, set(controller.watch.failed), rebuilding),
+                *outlook.missing,
+                *controller.takeover_problems,
+                *_list_coming_recoveries(layout, controller.watch, reports, outlook),
+            ),
         ),
-        notes=tuple(evicted.values()),
-        advice=outlook.hints,
+        notes=shorten_names(layout, evicted.values()),
+        advice=shorten_names(layout, outlook.hints),
         stalled_s=max(report.move.stalled_s for report in reports.values()),
     )
 
@@ -106,7 +112,7 @@ def _list_change_steps(layout: ClusterLayout, maintenance: Maintenance) -> Itera
         return
     new = {d.id for d in layout.drives if d.is_new and d.state is MemberState.ACTIVE}
     if online := set(filter(maintenance.layout.watch.is_online, new)):
-        yield f"planning with {name_drives(layout, online)}"
+        yield f"planning how to use {name_drives(layout, online)}"
     if new - online:
         yield f"waiting for {name_drives(layout, new - online)} to come online"
     if layout.is_placement_changing:
@@ -158,7 +164,7 @@ def list_space_problems(layout: ClusterLayout, reports: Mapping[str, NodeReport]
     }
     if blocking:
         names = name_drives(layout, blocking)
-        yield f"some objects tolerate fewer failures until there is space on {names}: see `holdfast status`"
+        yield f"some objects have less redundancy until there is space on {names}: see `holdfast status`"
 
 
 def list_closing_drives(layout: ClusterLayout, reports: Mapping[str, NodeReport]) -> Iterator[str]:

@@ -11,7 +11,12 @@ from erasure.planning.capacity import compute_capacity_bound
 from erasure.planning.model import Drive
 from erasure.planning.spread import list_options
 from node.app.status.drive_facts import derive_facts
-from node.app.status.layout.summary import describe_tolerance, is_weaker, join_names, summarize
+from node.app.status.layout.summary import (
+    describe_tolerance_as_clause,
+    is_weaker,
+    join_names,
+    summarize,
+)
 from node.app.status.reports import DriveReport
 from node.base.errors import ClientError
 from node.base.model.quantities import format_size
@@ -44,8 +49,11 @@ def suggest_codes(layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple
         return ()
     if (best := suggest_code(layout, facts)) is None:
         return suggest_spreading(layout, drives)
-    size, tolerance = format_size(best.usable_bytes), describe_tolerance(best)
-    line = f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {tolerance}"
+    size, survived = format_size(best.usable_bytes), best.read_failures
+    line = (
+        f"`holdfast layout set {best.codes[0]}` gives a capacity of {size}, "
+        f"and objects then survive the failure of {survived}"
+    )
     command = f"set {best.codes[0]}`"
     return *(each for each in suggest_spreading(layout, drives) if command not in each), line
 
@@ -66,7 +74,10 @@ def suggest_spreading(layout: ClusterLayout, drives: Sequence[DriveReport]) -> t
             found = assess(planned, facts)
             flag = cost = ""
             if is_weaker(planned, layout):
-                flag, cost = " --weaker", f", but tolerates only {describe_tolerance(found)}"
+                flag, cost = (
+                    " --weaker",
+                    f", but with less redundancy: {describe_tolerance_as_clause(planned, found)}",
+                )
             line = (
                 f"`holdfast layout set {found.codes[0]}{flag}` uses the drives by their size, and raises the "
                 f"capacity from {format_size(now.capacity_bytes)} to {format_size(found.usable_bytes)}{cost}"
@@ -102,7 +113,7 @@ def suggest_addition(layout: ClusterLayout, facts: Facts) -> Iterator[str]:
     code, *others = {each.geometry for each in layout.final_plan}
     spread, drives = measure_intended_spread(layout), planning.list_usable_drives(layout, facts)
     if not code.m and len(drives) == 1:
-        yield "a second drive (`holdfast drive add`) allows a mirror (`holdfast layout set 1+1`)"
+        yield "for a mirror, add a second drive with `holdfast drive add PATH`, and run `holdfast layout set 1+1`"
     if not spread.read_nodes:
         used = {layout.drives_by_id[drive].node for drive in layout.planned_drives}
         drives = [drive for drive in drives if drive.node in used]
@@ -124,7 +135,8 @@ def suggest_addition(layout: ClusterLayout, facts: Facts) -> Iterator[str]:
         place, gain_bytes = "every node", measure_gain(*new.values())
     elif best[1:] and len(best) == len(new):
         place = "any node"
-    line = f"another drive of {format_size(size_bytes)} on {place} adds up to {format_size(gain_bytes)}"
+    where = f" on {place}" if len(layout.nodes) > 1 else ""
+    line = f"another drive of {format_size(size_bytes)}{where} adds up to {format_size(gain_bytes)} of capacity"
     if place == "every node" and spread.read_nodes and not spread.read_sites:
         gain_bytes = measure_gain(dataclasses.replace(new[best[0]], node=""))
         line += f"; a new node with one such drive adds up to {format_size(gain_bytes)}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 
 from erasure.planning.capacity import measure_loads
@@ -11,6 +11,8 @@ from node.api.admin import models
 from node.app.status.drive_facts import derive_facts
 from node.app.status.reports import DriveReport
 from node.base.model.quantities import format_count, format_size
+from node.base.model.redundancy import describe_redundancy
+from node.base.model.single_node import omit_single_node
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState
@@ -29,9 +31,10 @@ def summarize(
     facts = derive_facts(list(newest.values()), layout.planned_drives)
     found, intact = assess(layout, facts), assess_intact(layout, facts)
     active = (d.id for d in layout.drives if d.state is MemberState.ACTIVE and not d.is_evicted)
-    limits = list(_list_limits(layout, facts, intact))
+    description = describe_tolerance(layout, found, shares_device=_shares_device(layout, newest))
     if absent := layout.planned_drives - list_lost_drives(layout) - {d.drive_id for d in drives}:
-        limits.append(f"this tolerance needs {name_drives(layout, absent)} online")
+        names = omit_single_node(name_drives(layout, absent), layout.nodes)
+        description = f"Reduced until {names} {'are' if len(absent) > 1 else 'is'} online. Then: {description}"
     return models.LayoutSummary(
         codes=found.codes,
         capacity_bytes=intact.usable_bytes,
@@ -39,10 +42,10 @@ def summarize(
             **asdict(found.tolerance),
             read_sites=found.spread.read_sites,
             write_sites=found.spread.write_sites,
-            description=describe_tolerance(found),
+            description=description,
         ),
         spare_drives=len(set(active) - layout.planned_drives),
-        limits=tuple(limits),
+        limits=shorten_names(layout, _list_limits(layout, facts, intact)),
     )
 
 
@@ -65,7 +68,6 @@ def _list_limits(layout: ClusterLayout, facts: Facts, found: Assessment) -> Iter
         if load * found.usable_bytes < facts[drive].capacity_bytes * _WELL_USED
     }
     if not unused:
-        yield "the size of the drives, which fill evenly"
         return
     # The planner fills several drives almost equally, and the very first one need not be the cause.
     yield (
@@ -82,24 +84,43 @@ def explain_spare(layout: ClusterLayout, node: str) -> str:
     if found.codes[1:]:
         return "the erasure sets have several codes; choose one with `holdfast layout set K+M`"
     if not layout.final_plan[0].parity:
-        return f"{code} has no parity, so each further drive would add to the risk"
+        return (
+            f"the erasure code {code} has no redundancy, so using more drives would add to the risk"
+        )
     if found.spread.read_nodes:
         shards = format_count(max(max(each.values()) for each in nodes), "shard")
-        return f"at {code} a node holds at most {shards} of an object, so other nodes limit the capacity"
+        return f"with {code}, a node holds at most {shards} of an object, so other nodes limit the capacity"
     if not any(node in each for each in nodes):
-        return f"at {code} requests would then depend on one more node"
-    return f"at {code} the capacity would hardly grow"
+        return f"with the erasure code {code}, requests would then depend on one more node"
+    return f"with the erasure code {code}, the capacity would hardly grow"
 
 
-def describe_tolerance(found: Assessment) -> str:
-    def describe(drives: int, nodes: int, sites: int) -> str:
-        counts = {"failed drive": drives, "node": nodes, "site": sites}
-        return " or ".join(format_count(n, what) for what, n in counts.items() if n) or "no failure"
+def describe_tolerance(
+    layout: ClusterLayout, found: Assessment, *, shares_device: bool = False
+) -> str:
+    """Returns whole sentences about the layout once its change has ended."""
+    used = layout.planned_drives
+    return describe_redundancy(
+        found.read_failures,
+        found.write_failures,
+        drives=len(used),
+        nodes=len({layout.drives_by_id[drive].node for drive in used}),
+        is_degraded=not used.isdisjoint(list_lost_drives(layout)),
+        shares_device=shares_device,
+    )
 
-    tolerance, spread = found.tolerance, found.spread
-    reads = describe(tolerance.read_drives, spread.read_nodes, spread.read_sites)
-    writes = describe(tolerance.write_drives, spread.write_nodes, spread.write_sites)
-    return reads if reads == writes else f"{reads} for reads, {writes} for writes"
+
+def describe_tolerance_as_clause(layout: ClusterLayout, found: Assessment) -> str:
+    text = describe_tolerance(layout, found)
+    return text[0].lower() + text[1:-1]
+
+
+def _shares_device(layout: ClusterLayout, drives: Mapping[str, DriveReport]) -> bool:
+    for each in layout.final_plan:
+        disks = [drives[d].location.disk for d in each.drives if d in drives]
+        if any(disk and disks.count(disk) > 1 for disk in disks):
+            return True
+    return False
 
 
 def is_weaker(after: ClusterLayout, before: ClusterLayout) -> bool:
@@ -111,6 +132,10 @@ def is_weaker(after: ClusterLayout, before: ClusterLayout) -> bool:
 def omit_lost_drives(layout: ClusterLayout, facts: Facts) -> Facts:
     usable = (d.id for d in layout.drives if d.state is not MemberState.LOST)
     return {d: facts[d] for d in usable if d in facts}
+
+
+def shorten_names(layout: ClusterLayout, lines: Iterable[str]) -> tuple[str, ...]:
+    return tuple(omit_single_node(line, layout.nodes) for line in lines)
 
 
 def name_drives(layout: ClusterLayout, ids: Iterable[str]) -> str:

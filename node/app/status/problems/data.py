@@ -58,7 +58,10 @@ def _list_running_repairs(status: ClusterStatus) -> Iterator[tuple[str, str]]:
         yield "", f"{format_count(rebuilding, 'drive')} being rebuilt"
     scan = repair.census
     if scan is not None and scan.finished_s and not scan.whole and not repair.queue:
-        yield "", "the last redundancy scan found objects with missing shards"
+        yield (
+            "",
+            "the last redundancy scan found objects with missing shards; `holdfast heal --scan` checks again",
+        )
 
 
 def _describe_time_left(eta_s: float | None) -> str:

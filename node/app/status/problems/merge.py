@@ -13,6 +13,7 @@ from node.app.status.problems.hardware import has_failed, list_hardware_problems
 from node.app.status.problems.jobs import JOB_CODES, list_job_problems
 from node.app.status.reports import NodeReport
 from node.base.model.quantities import format_count
+from node.base.model.single_node import omit_single_node
 from node.runtime.observe.problems import CODES, SEVERITIES, Problem, convert_alert, make_problem
 
 # This node checks these for itself, and its alerts would stay until the next evaluation of the rules.
@@ -60,6 +61,9 @@ def list_problems(
             summary = f"{node} has {format_count(count, 'drive')} in memory, which a power loss or reboot erases"
             found.append(make_problem("DriveInMemory", node, summary))
     found += _list_problems_of_rules(status, reports.values(), found)
+    # A drive or node that is likely to fail is avoided too, for the same reason.
+    failing = {each.subject for each in found if each.code == "FailurePredicted"}
+    found = [p for p in found if not (p.code == "ConditionDegraded" and p.subject in failing)]
     return sorted({(each.subject, each.summary): each for each in found}.values(), key=_rank)
 
 
@@ -99,6 +103,13 @@ def add_problems(
     status: models.ClusterStatus, problems: Collection[Problem]
 ) -> models.ClusterStatus:
     """Returns the status with `problems`, and with the older fields `actions` and `notices`, which are parts of it."""
+    nodes = [node.name for node in status.nodes]
+    problems = [
+        replace(
+            p, summary=omit_single_node(p.summary, nodes), remedy=omit_single_node(p.remedy, nodes)
+        )
+        for p in problems
+    ]
     due = [each for each in problems if each.needs_action]
     update = {
         "problems": tuple(map(_describe_problem, problems)),

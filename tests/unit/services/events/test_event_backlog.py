@@ -164,7 +164,7 @@ def test_paused_replication_sends_nothing_and_reports_its_backlog() -> None:
         assert (report.done, report.total) == (0, 2) and await world.keys(bucket="there") == []
         maintenance = world.node(3).maintenance
         status = await world.on(
-            3, lambda _, d: fetch_replication_status(maintenance, "here", "", deadline=d)
+            3, lambda _, d: fetch_replication_status(maintenance, "here", {}, deadline=d)
         )
         (destination,) = status.destinations
         assert destination.waiting == 2 and destination.oldest_s > 1

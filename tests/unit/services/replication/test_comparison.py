@@ -59,7 +59,7 @@ async def destroy(world, key, version, name="there"):
 async def status(world):
     node = world.up()[-1]
     deadline = world.clock.monotonic() + 10
-    work = fetch_replication_status(node.maintenance, "here", "", deadline=deadline)
+    work = fetch_replication_status(node.maintenance, "here", {}, deadline=deadline)
     return await world.spawn(node.process, work)
 
 
