@@ -16,6 +16,7 @@ import typer
 import typer.main
 
 from node.cli.catalog import ENTRIES
+from node.cli.command_help import list_subcommands
 from node.cli.terminal_output import print_document
 
 
@@ -124,10 +125,8 @@ def print_completion_script(
 
 
 def _find_completions(context: typer.Context, name: str, command: Any) -> Iterator[_Completions]:
-    children = {
-        word: child for word, child in getattr(command, "commands", {}).items() if not child.hidden
-    }
-    words = ENTRIES if name == "holdfast help" else children
+    """Older spellings are not offered, but what follows them is completed."""
+    words = ENTRIES if name == "holdfast help" else list_subcommands(command)
     found = _Completions(name, list(words), ["--help"], [])
     for parameter in command.params:
         if parameter.param_type_name == "argument":
@@ -138,5 +137,5 @@ def _find_completions(context: typer.Context, name: str, command: Any) -> Iterat
             if not parameter.is_flag:
                 found.options_with_value.extend(parameter.opts)
     yield found
-    for word, child in children.items():
+    for word, child in getattr(command, "commands", {}).items():
         yield from _find_completions(context, f"{name} {word}", child)

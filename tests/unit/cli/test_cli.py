@@ -296,7 +296,8 @@ def test_account_add_prints_the_secret(node: str) -> None:
     assert json.loads(done.stdout) == made
     assert json.loads(Node.asked[0][3]) == {"name": "research"}
     plain = run("account", "add", "research", "--console", node, **ROOT).stdout
-    assert [line.split(maxsplit=2)[2] for line in plain.splitlines()] == list(made.values())
+    assert all(value in plain for value in made.values())
+    assert {"access key    HF1", "secret key    shown only once"} <= set(plain.splitlines())
 
 
 @pytest.mark.parametrize(
