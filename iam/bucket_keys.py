@@ -9,7 +9,7 @@ import json
 import re
 from typing import Any, NamedTuple
 
-from .model import Directory, User
+from .model import Directory, Principal, User
 
 PATH = "/bucket-keys/"
 _POLICY_NAME = re.compile(r"(.+)-read-(only|write)")
@@ -33,7 +33,7 @@ _READ_OBJECTS = (
     "s3:GetObjectRetention",
     "s3:GetObjectLegalHold",
 )
-# rclone creates its bucket before an upload. It accepts "already exists", but not "access denied".
+# rclone creates its bucket before an upload. It accepts "you already own it", but not "access denied".
 _WRITE_BUCKET = ("s3:CreateBucket", "s3:ListBucketMultipartUploads")
 _WRITE_OBJECTS = (
     "s3:PutObject",
@@ -87,6 +87,10 @@ def _build_statement(
 
 def build_user_name(bucket: str, random: bytes) -> str:
     return f"{bucket[:_NAME_PART]}-key-{random[:4].hex()}"
+
+
+def is_key_user(principal: Principal, account: str) -> bool:
+    return principal.arn.startswith(f"arn:aws:iam::{account}:user{PATH}")
 
 
 def find_bucket_access(directory: Directory, user: User) -> BucketAccess | None:

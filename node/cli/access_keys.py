@@ -45,7 +45,7 @@ def _create_access_key(
     expires: Annotated[
         str | None,
         typer.Option(
-            metavar="WHEN",
+            metavar="TIME",
             help="When the key stops working: a duration such as 12h or 90d, or a time such as 2030-01-31 or "
             "2030-01-31T18:00 (UTC unless it has an offset). Default: never.",
         ),

@@ -17,7 +17,7 @@ from node.cli.declare.bucket_settings import BucketClient, bucket_path
 
 FolderPath = Annotated[
     str,
-    typer.Argument(metavar="BUCKET[/FOLDER]", help="A bucket, or a folder such as photos/2026."),
+    typer.Argument(metavar="BUCKET[/PREFIX]", help="A bucket, or a folder such as photos/2026."),
 ]
 
 

@@ -78,7 +78,7 @@ def _create_bucket(
     ] = "0",
     objects: Annotated[
         int,
-        typer.Option(min=0, metavar="COUNT", help="Maximum number of objects. 0 means no limit."),
+        typer.Option(min=0, metavar="N", help="Maximum number of objects. 0 means no limit."),
     ] = 0,
 ) -> None:
     """Create a bucket. The command fails and changes nothing if the bucket exists."""
@@ -183,7 +183,7 @@ def _set_quota(
     ],
     objects: Annotated[
         int,
-        typer.Option(min=0, metavar="COUNT", help="Maximum number of objects. 0 means no limit."),
+        typer.Option(min=0, metavar="N", help="Maximum number of objects. 0 means no limit."),
     ] = 0,
 ) -> None:
     """Limit a bucket's size. Uploads beyond the quota fail with QuotaExceeded. Existing objects are kept."""

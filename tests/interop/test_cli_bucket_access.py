@@ -83,7 +83,7 @@ def test_the_printed_settings_let_an_application_work(node, bucket):
     node.command("bucket", "versioning", bucket, "on")
     s3.head_bucket(Bucket=bucket)
     s3.get_bucket_location(Bucket=bucket)
-    assert error_of(s3.create_bucket, Bucket=bucket) == "BucketAlreadyExists"
+    assert error_of(s3.create_bucket, Bucket=bucket) == "BucketAlreadyOwnedByYou"
     first = s3.put_object(Bucket=bucket, Key="a", Body=b"1", Tagging="x=y", ACL="private")
     s3.copy_object(Bucket=bucket, Key="b", CopySource=f"{bucket}/a")
     assert s3.get_object_tagging(Bucket=bucket, Key="b")["TagSet"] == [{"Key": "x", "Value": "y"}]
@@ -248,6 +248,23 @@ def test_a_key_is_made_only_in_the_account_of_its_bucket(node, bucket):
     assert user_names(node) == before
     assert run_as(node, owner, "key", "delete", key["access_key"]).returncode == 0
     assert node.client("iam", keys=owner).list_users()["Users"] == []
+
+
+def test_a_key_survives_every_way_of_copying_the_store(servers):
+    primary, copy = Holdfast(servers, "primary"), Holdfast(servers, "copy")
+    primary.s3.create_bucket(Bucket="photos")
+    key, _ = create_key(primary, "photos")
+    (servers.dir / "store.toml").write_text(primary.command("config", "export", "--with-keys"))
+    (servers.dir / "passphrase").write_text("correct horse battery staple")
+    backup = ("store.backup", "--passphrase-file", "passphrase")
+    primary.command("backup", "create", *backup)
+    for words in (("backup", "restore", *backup), ("config", "apply", "store.toml")):
+        copy.command(*words)
+        s3 = copy.client(keys=(key["access_key"], key["secret_key"]))
+        s3.put_object(Bucket="photos", Key="a")
+        assert error_of(s3.list_buckets) == "AccessDenied"
+        copy.command("key", "delete", key["access_key"])
+        assert user_names(copy) == set()
 
 
 # ---- public folders ------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ def apply_config(
     file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
     dry_run: DryRun = False,
 ) -> None:
-    """Create or update the users, groups, keys, policies and buckets in a file. Everything else is left unchanged."""
+    """Create or update the users, policies and buckets in a file. Whatever it does not name is left unchanged."""
     changes = plan_changes(api, read_config_file(file), file)
     done, total = 0, sum(len(change.descriptions) for change in changes)
     for change in changes:

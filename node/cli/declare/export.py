@@ -36,7 +36,7 @@ def export_config(
         bool, typer.Option("--with-keys", help="Include secret keys. Store the output securely.")
     ] = False,
 ) -> None:
-    """Print users, groups, keys, policies and buckets as a file for `holdfast config apply`."""
+    """Print users, policies and buckets as a file to apply. `holdfast config apply` reads it."""
     identities, account, _ = _fetch_complete_identities(api, with_keys)
     buckets = _export_buckets(api, account)
     names_account = False

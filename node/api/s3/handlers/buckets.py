@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from iam.bucket_keys import is_key_user
 from node.api.s3.authorization.authorizer import OWNERSHIP
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.acl import parse_bucket_acl_headers, replace_recreated_bucket_acl
@@ -45,7 +46,11 @@ async def create_bucket(request: Request) -> Reply:
             await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
         info = await store.head_bucket(bucket, deadline=request.deadline)
-        if info.owner != owner:
+        # An application with a key for this bucket must not conclude that the name is someone else's.
+        is_own_key = request.caller is not None and is_key_user(
+            request.caller.principal, services.identity.get_account_id(info.owner)
+        )
+        if info.owner != owner and not is_own_key:
             raise CodedError(
                 "BucketAlreadyExists",
                 "The requested bucket name is not available. The bucket namespace is shared by all "
@@ -54,7 +59,7 @@ async def create_bucket(request: Request) -> Reply:
             ) from None
         lock_is_missing = OBJECT_LOCK in settings and OBJECT_LOCK not in info.settings
         elsewhere = services.region != _DEFAULT_REGION or constraint not in ("", _DEFAULT_REGION)
-        if elsewhere or lock_is_missing or services.minio_compatible:
+        if is_own_key or elsewhere or lock_is_missing or services.minio_compatible:
             raise CodedError(
                 "BucketAlreadyOwnedByYou",
                 "Your previous request to create the named bucket succeeded and you already own it.",
