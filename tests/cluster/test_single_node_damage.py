@@ -109,7 +109,7 @@ def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
     shutil.rmtree(second)
     unmounted.rename(second)
     rebuild = ("drive", "rebuild", f"{name}{first}")
-    until("the rebuild", lambda: "is rebuilding" in node.command(*rebuild, code=None))
+    until("the rebuild", lambda: "Rebuilding" in node.command(*rebuild, code=None))
     node.wait_ready()
     assert not find_errors(node, bodies)
 
