@@ -42,11 +42,11 @@ PassphraseFile = Annotated[
 
 
 def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = None) -> None:
-    """Save all users, access keys, policies, master keys and bucket settings to an encrypted file.
+    """Save users, keys and settings to an encrypted file.
 
-    The file contains no objects: copy those with `holdfast replication add` or a standby. The command needs the root
-    credentials, and asks for a passphrase, without which the file cannot be restored. An existing file is replaced
-    only if it is a backup of the same store.
+    The file has all users, access keys, policies, master keys and bucket settings, but no objects: copy those with
+    `holdfast replication add` or a standby. The command needs the root credentials, and asks for a passphrase, without
+    which the file cannot be restored. An existing file is replaced only if it is a backup of the same store.
     """
     check_backup_path(file)
     passphrase = read_passphrase(passphrase_file, is_new=True)
@@ -75,10 +75,10 @@ def restore_backup(
         bool, typer.Option("--dry-run", help="Check the file and the cluster, and change nothing.")
     ] = False,
 ) -> None:
-    """Restore users, access keys, policies, master keys and empty buckets into a new store.
+    """Restore users, keys and settings into a new store.
 
-    The command needs the root credentials. It overwrites nothing, and can be repeated after an interruption. It changes
-    nothing if the store already has other users, or another bucket with a name from the backup.
+    Buckets are restored empty. The command needs the root credentials. It overwrites nothing, and can be repeated after
+    an interruption. It changes nothing if the store has other users, or another bucket with a name from the backup.
     """
     check_backup_path(file)
     try:

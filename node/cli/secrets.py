@@ -29,7 +29,7 @@ def separate_secret(
         ),
     ] = None,
 ) -> None:
-    """Generate a cluster secret, so that you can change the root password safely.
+    """Generate a cluster secret, so the root password can change.
 
     Without a cluster secret, the root password encrypts users and keys. You need this command only if the node warns
     "there is no cluster secret". Run it with the same HOLDFAST_ variables as the node. The node may be running, and

@@ -91,7 +91,9 @@ def _fetch_page(api: AdminApi, query: tuple[tuple[str, str], ...]) -> responses.
 
 def require_readable(where: str, existing: Declaration, fields: Iterable[str]) -> None:
     if hidden := [field for field in fields if getattr(existing, field) is None]:
-        raise RequestFailed(f"AccessDenied: you may not read the {', '.join(hidden)} of {where}")
+        raise RequestFailed(
+            f"access denied: you may not read the {', '.join(hidden)} of {where} (AccessDenied)"
+        )
 
 
 def plan_identity_changes(

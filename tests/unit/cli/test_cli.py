@@ -172,7 +172,7 @@ def test_config_checks_the_file_of_a_single_node(tmp_path) -> None:
 
 
 def test_config_shows_invalid_values() -> None:
-    done = run("config", HOLDFAST_PARITY="99", **ROOT)
+    done = run("config", HOLDFAST_VOLUMES="/data/disk{1...4}", HOLDFAST_PARITY="99", **ROOT)
     assert isinstance(done.exception, InvalidConfig)
     assert "HOLDFAST_PARITY" in done.stdout
 
