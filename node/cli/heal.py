@@ -103,7 +103,7 @@ def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        _print_redundancy_scan(scan, make_name_shortener(api))
+        print_redundancy_scan(scan, make_name_shortener(api))
     raise typer.Exit(0 if scan.whole and not scan.originals else EXIT_DEGRADED)
 
 
@@ -241,7 +241,7 @@ def _print_repair_status(api: AdminApi, response: object, as_json: bool) -> None
     if scan and scan.whole and (repair.queue or repair.fills):
         print_line("The last redundancy scan is out of date until repair has finished.")
     elif scan:
-        _print_redundancy_scan(scan, shorten)
+        print_redundancy_scan(scan, shorten)
     else:
         print_line(
             "To check that every object has its full redundancy, run `holdfast heal --scan`."
@@ -274,7 +274,7 @@ def _format_time_left(eta_s: float | None) -> str:
     return "" if eta_s is None else f", about {format_duration(eta_s)} left"
 
 
-def _print_redundancy_scan(scan: responses.RedundancyScan, shorten: Shorten) -> None:
+def print_redundancy_scan(scan: responses.RedundancyScan, shorten: Shorten) -> None:
     """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
     if scan.running:
         print_line(

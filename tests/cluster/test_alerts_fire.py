@@ -186,6 +186,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
                 "alerts test",
             )
         )
+        refused &= command != "replication status"  # the overview needs no rules
         if command == "status --check":  # the faults of earlier tests stay listed for a while
             refused = "Remedy:" in text
         assert done.returncode == int(refused), f"holdfast {command}: {text}"

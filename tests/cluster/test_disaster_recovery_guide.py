@@ -72,7 +72,7 @@ def test_set_up_switch_and_remove(pair):
     wait_for_problems(pair)
     for store, role in (a, "primary"), (b, "standby"):
         print(status := store.command("status"))
-        assert "\nstandby: " in status
+        assert "\nStandby: " in status
         assert f'holdfast_standby_role{{role="{role}"}} 1' in store.metrics()
         assert "holdfast_standby_link_up 1" in store.metrics()
     (a.servers.dir / "phrase").write_text("a long enough passphrase")

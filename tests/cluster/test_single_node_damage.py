@@ -237,7 +237,7 @@ def test_a_drive_with_shards_that_another_has_missed_is_not_given_up(servers: Se
     node.start()
     assert not find_errors(node, bodies)
     until("the repair", lambda: "are healthy" in node.command("heal", "--scan", code=None))
-    assert "no unreadable" in node.command("heal", "unreadable")
+    assert "No unreadable" in node.command("heal", "unreadable")
 
 
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:

@@ -108,7 +108,8 @@ def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
     disk_free = max(drive["free_bytes"] for drive in status["nodes"][0]["drives"])
     assert 0 < status["capacity"]["free_bytes"] < disk_free / (1 if is_one else 2)
     shown = node.command("status")
-    assert ("fault tolerance: none" in shown) == is_one
+    assert ("No redundancy: if this drive fails" in shown) == is_one
+    assert "local:9002" not in shown and "No one is notified" in shown
     admin = AdminClient(load_client_config(ROOT_SETTINGS, endpoint=node.url))
 
     def has_no_alert() -> bool:

@@ -107,11 +107,10 @@ def test_a_drive_counts_for_fault_tolerance_only_once_it_is_rebuilt(world):
         1,
         0,
     )
-    assert "Reads tolerate 1 drive failure; writes tolerate no further failure" in get(
-        "/cluster/part"
-    )
-    rows = [line.split() for line in world.command("status").splitlines()]
-    assert ["0", "4/4,", "1", "rebuilding", "2+2", "1", "0", "1"] in rows
+    page = get("/cluster/part")
+    assert "still survive the failure of 1 drive" in page and "Writes then pause" in page
+    rows = [" ".join(line.split()) for line in world.command("status").splitlines()]
+    assert "0 4/4, 1 rebuilding 2+2 1 failed drive no failed drive" in rows
     until("the gauge", lambda: 'holdfast_set_drives_online{set="0"} 4' in world.metrics(1))
     assert 'holdfast_set_read_tolerance{set="0"} 1' in world.metrics(1)
     assert world.ready(1) and not world.ready(1, "cluster?maintenance=true")

@@ -92,7 +92,7 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
             await operator.refusal("code", code=code)
         await operator.refusal("drives/remove", drive="/node1/disk1", lost=True, force=True)
         added = await operator.call("layout/drives/add", {"drives": [operator.world.add_drive(1)]})
-        assert "no parity" in added["steps"][1] and "layout set 1+1" in added["advice"][0]
+        assert "no redundancy" in added["steps"][1] and "layout set 1+1" in added["advice"][0]
         await operator.apply("drives/add", drives=["/node1/disk2"])
         assert list_roles(await operator.wait(stays_healthy=True)) == ["active", "spare"]
         assert not (await operator.call("layout/drives/add", {"drives": ["/node1/disk2"]}))["steps"]
@@ -244,8 +244,9 @@ def test_status_is_healthy_once_a_dead_node_is_rebuilt_elsewhere() -> None:
         await asyncio.sleep(6)  # until the drives have reported their sizes
         world.power_off(3)
         await asyncio.sleep(12)
-        limit, condition = (await operator.call("layout"))["summary"]["limits"]
-        assert "fill evenly" in limit and "tolerance needs node3" in condition
+        summary = (await operator.call("layout"))["summary"]
+        assert not summary["limits"]
+        assert summary["tolerance"]["description"].startswith("Reduced until node3")
         status = await operator.call("cluster")
         assert status["actions"] and "node invite" in status["layout"]["problems"][0]
         await world.join(world.add_machine(drives=1))

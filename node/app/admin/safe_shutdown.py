@@ -76,7 +76,7 @@ def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
 async def _shut_down_if_safe(
     node: NodeStatusSource, engine: NodeEngine, request: StopNodeRequest, deadline: float
 ) -> None:
-    if len(engine.cluster.nodes) == 1:
+    if set(engine.cluster.nodes) == {engine.cluster.me}:
         raise CodedError(NEEDED, f"{ONLY_NODE}, so {ALWAYS_NEEDED}; {_FORCE}")
     refusal = f"{engine.cluster.me} cannot be stopped safely"
     if reason := _describe_lasting_need(engine.cluster):

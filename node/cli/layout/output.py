@@ -79,7 +79,8 @@ def format_plan(plan: responses.LayoutPlan) -> list[str]:
     before, after = _describe_summary(plan.before), _describe_summary(plan.after)
     for name, value in after.items():
         if before[name] == value:
-            lines.append(_format_row(name, f"{value} (unchanged)"))
+            is_noted = name == "Redundancy" and plan.tolerance_note
+            lines.append(_format_row(name, value if is_noted else f"{value} (unchanged)"))
         elif name == "Redundancy":
             lines += [_format_row(name, value), _format_row("", f"(now: {before[name]})")]
         else:

@@ -179,7 +179,7 @@ def test_config_shows_invalid_values() -> None:
 
 def test_plan_states_capacity_and_tolerance() -> None:
     done = run("plan", "--drive-size", "1TiB")
-    assert "1 erasure set of 16 drives, 16 TiB raw" in done.stdout
+    assert "1 erasure set of 16 drives, 16 TiB before parity" in done.stdout
     default = next(line for line in done.stdout.splitlines() if line.rstrip().endswith("default"))
     assert default.startswith("8+8")
     assert "8 TiB (50%)" in default
@@ -252,7 +252,7 @@ def test_status_shows_node_drive_and_repair_problems(node: str) -> None:
         "hung",
         "12/16",
         "8+8",
-        "7 queued",
+        "7 writes queued",
         "kiel",
     ):
         assert text in done.stdout
@@ -357,8 +357,8 @@ def test_jobs_shows_progress_and_what_blocks_a_job(node: str) -> None:
     assert lines[2:] == [
         "node2:9002 /<b>disk2 7 keys 0.0/s",
         "rebuild on node2:9002 /<b>disk2 is blocked: no quorum",
-        "clients need 25% of the capacity; jobs get the rest",
-        "not shown (offline or starting): node4:9002",
+        "Clients keep the store 25% busy. Jobs may use the remaining time, and always get their share.",
+        "Not shown, because offline or starting: node4:9002",
     ]
 
 
@@ -670,7 +670,7 @@ def test_redundancy_scan_is_shown_by_set_and_shard_count(node: str) -> None:
         "0",
         "3/4",
         "2",
-        "degraded, spare shards: 1",
+        "degraded, 1 spare shard left",
     ] in lines
     assert ["0", "1/4", "1", "currently unreadable"] in lines
 
@@ -701,7 +701,7 @@ def test_heal_shows_repair_and_rebuild_progress(node: str) -> None:
     Node.answers = {"/admin/v1/heal": (200, repair)}
     shown = run("heal", "--console", node, **ROOT).stdout
     assert "1,234 writes queued, 40.0/s, about 31 s left" in shown
-    assert "rebuilding n1/d1: 5 of at most 9 keys" in shown and "no redundancy scan yet" in shown
+    assert "Rebuilding n1/d1: 5 of at most 9 keys" in shown and "holdfast heal --scan" in shown
     assert "blocked: too few drives answer" in shown
 
 
@@ -840,14 +840,14 @@ def test_adding_a_pool_that_lowers_fault_tolerance_needs_a_flag(node: str) -> No
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1"))}
     refused = run("pool", "add", "--console", node, **ROOT)
     assert refused.exit_code == 1 and asked() == ["GET"], "nothing was changed"
-    assert "now tolerates: any 2 nodes or 8 drives of a set offline for reads" in refused.output
-    assert "1 drive of a set (but no node) offline for writes" in refused.output
+    assert "Now: Your objects survive the failure of 8 drives or 2 nodes" in refused.output
+    assert "whole node. Writes continue after the failure of 1 drive," in refused.output
     assert "--weaker" in refused.output
     assert run("pool", "add", "--weaker", "--console", node, **ROOT).exit_code == 0
     assert asked() == ["GET", "GET", "POST"]
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1", "n6:1", "n7:1", "n8:1"))}
     taken = run("pool", "add", "--console", node, **ROOT)
-    assert taken.exit_code == 0 and "cluster tolerates: any 2 nodes" in taken.output
+    assert taken.exit_code == 0 and "8 drives or 2 nodes" in taken.output
     assert run("pool", "add", "--parity", "0", "--console", node, **ROOT).exit_code == 1
     unprotected: Any = pools("n5:1")
     unprotected["pools"][0]["parity"] = 0
@@ -879,7 +879,7 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
     code, output, methods = finalize(models.Upgrade(finalized=False, blockers=("n:1 is offline",)))
     assert (code, methods) == (1, ["GET"]) and "n:1 is offline" in output
     code, output, methods = finalize(models.Upgrade(finalized=False), "--yes")
-    assert (code, methods) == (0, ["POST"]) and "1 of 4 drives converted, 2 KiB left" in output
+    assert (code, methods) == (0, ["POST"]) and "1 of 4 done, 2 KiB left" in output
 
     # After 0.2.0, only the layout is left.
     code, output, methods = finalize(models.Upgrade(finalized=True, layout="off"))
@@ -888,7 +888,7 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
         held = models.Upgrade(finalized=True, layout="off", layout_blockers=(blocker,))
         code, output, methods = finalize(held)
         assert (code, methods) == (expected, ["GET"]) and blocker in output
-        assert "upgrade: finalized" not in output
+        assert "is finalized" not in output
 
 
 def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:

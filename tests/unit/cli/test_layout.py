@@ -96,7 +96,7 @@ def test_wait_ignores_nodes_that_cannot_know_the_end(api: ScriptedApi) -> None:
 def test_wait_fails_if_lost_data_is_not_rebuilt(api: ScriptedApi, lost: tuple[str, ...]) -> None:
     responses = make_layout(), make_plan(), make_plan(applied=True), make_layout(lost=lost)
     done = api.run("node remove node3 --lost --yes --wait", *responses)
-    assert done.returncode == len(lost) == done.stderr.count("node3 fits nowhere")
+    assert done.returncode == len(lost) == done.stderr.count("can take the data of node3")
 
 
 def test_wait_fails_if_no_node_responds(api: ScriptedApi, monkeypatch: pytest.MonkeyPatch) -> None:

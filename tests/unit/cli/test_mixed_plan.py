@@ -15,7 +15,7 @@ def plan(words):
     ("words", "row"),
     [
         ("--node 2x4TiB,8TiB,8TiB,16TiB", "2+1 24 TiB (60%) 2 1 drive 1 drive"),
-        ("--node 4TiB", "1+0 4 TiB (100%) 1 no failure no failure"),
+        ("--node 4TiB", "1+0 4 TiB (100%) 1 nothing nothing"),
         ("--node 4TiB,8TiB --parity 0", "1+0 8 TiB (67%) 1"),
         ("--nodes 5 --code 8+8", "8+8 10 TiB (50%) 5 2 nodes or 8 drives 1 node or 7 drives"),
         ("--nodes 3 --drives 1 --sites 3 --code 2+1", "2+1 2 TiB (67%) 1 1 site"),

@@ -39,7 +39,7 @@ def test_a_newer_node_may_send_unknown_fields_and_values(node, command, route, r
 
 def test_fields_that_an_older_node_omits_are_not_shown_as_zero(node):
     Node.answers["/admin/v1/cluster"] = (200, CLUSTER | {"holds": {"objects": 2, "size_bytes": 9}})
-    assert "usage: 2 objects, 9 B\n" in run("status", "--console", node, **ROOT).stdout
+    assert "Contents:   2 objects (9 B)\n" in run("status", "--console", node, **ROOT).stdout
     assert isinstance(run("status", "--check", "--console", node, **ROOT).exception, RequestFailed)
 
 

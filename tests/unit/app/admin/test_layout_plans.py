@@ -99,11 +99,13 @@ def test_a_relative_path_is_explained() -> None:
 def test_a_weaker_plan_does_not_call_the_tolerance_unchanged() -> None:
     lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
     for plan, reason in (
-        (make_plan(partial(changes.remove_drive, drive_id=B, lost=True)), "(lower until"),
-        (make_plan(partial(changes.set_code, k=1, m=0), lost), "1 failed drive or 1 node"),
+        (make_plan(partial(changes.remove_drive, drive_id=B, lost=True)), "lower until"),
+        (make_plan(partial(changes.set_code, k=1, m=0), lost), "1 drive or 1 node"),
     ):
-        (line,) = (each for each in format_plan(plan) if "tolerance:" in each)
-        assert plan.weaker and reason in line and "unchanged" not in line
+        lines = format_plan(plan)
+        (line,) = (each for each in lines if each.startswith("Redundancy:"))
+        assert plan.weaker and "unchanged" not in line
+        assert any(each.startswith("Note:") and reason in each for each in lines)
 
 
 @pytest.mark.parametrize("percent", [50, 88])

@@ -35,7 +35,7 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
         engine=None,
         audit=None,
         health=None,
-        settings=SimpleNamespace(node="a:1", volumes=(), replication_targets={}),
+        settings=SimpleNamespace(node="a:1", volumes=(), alert_urls=(), replication_targets={}),
     )
     node.core = node.formation = node
     node.clock = SimpleNamespace(monotonic=lambda: 0.0)

@@ -27,7 +27,7 @@ class Node:
         self.core = self.formation = self
         self.maintenance = None
         self.health = None
-        self.settings = SimpleNamespace(node="a:1", volumes=())
+        self.settings = SimpleNamespace(node="a:1", volumes=(), alert_urls=())
         self.membership = SimpleNamespace(online_peers=lambda: PEERS)
         self.dispatcher = SimpleNamespace(local_drives=lambda: ())
         self.clock = SimpleNamespace(monotonic=lambda: self.now)

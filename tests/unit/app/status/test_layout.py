@@ -86,7 +86,7 @@ def test_one_set_of_unequal_drives_is_told_of_a_narrower_code() -> None:
     layout = set_plan(LAYOUT, (PlannedSet(drives=ids, parity=2, share=POINTS),))
     assert not suggestions.suggest_spreading(layout, list(map(report, ids)))
     (line,) = suggestions.suggest_spreading(layout, list(map(report, ids, (TB, 4 * TB) * 2)))
-    assert "layout set 1+1 --weaker`" in line and "tolerates only 1 failed drive" in line
+    assert "layout set 1+1 --weaker`" in line and "survive the failure of 1 drive" in line
 
 
 def test_polling_plans_once_for_each_state() -> None:
@@ -120,9 +120,11 @@ def test_an_absent_drive_adds_no_capacity() -> None:
     lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
     for layout, caveat in ((LAYOUT, "may be lower"), (lost, "replacement for b:1/d")):
         assert summarize(layout, known[:1], known).capacity_bytes == FACTS[B].capacity_bytes
-        limit, *others = summarize(layout, known[:1]).limits
+        summary = summarize(layout, known[:1])
+        (limit,) = summary.limits
         assert caveat in limit
-        assert others == ([] if layout is lost else ["this tolerance needs b:1/d online"])
+        now = "No redundancy right now" if layout is lost else "Reduced until b:1/d is online"
+        assert summary.tolerance.description.startswith(now)
     assert not suggestions.list_advice(LAYOUT, known[:1])
 
 

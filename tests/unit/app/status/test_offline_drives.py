@@ -14,7 +14,6 @@ from node.app.status.reports import (
 )
 from node.cli.heal import print_redundancy_scan
 from node.cli.status_output import format_upgrade_status
-from node.cli.terminal_output import make_plain_console
 from tests.fakes.console_server import healthy_status, with_problems
 
 FULL = "catalog open: No space left on device"
@@ -28,10 +27,9 @@ def test_a_scan_names_each_unread_drive_once_with_its_problem(
         "a": NodeReport((), census=RedundancyScanReport(1.0, sets)),
         "b": NodeReport((DriveReport(0, "/d", "", "offline", problem=FULL),)),
     }
-    print_redundancy_scan(describe_redundancy_scan("a", reports), make_plain_console())
-    assert capsys.readouterr().out.endswith(
-        f"read\n  out of service: b/d ({FULL})\n  unreachable: c/d\n"
-    )
+    print_redundancy_scan(describe_redundancy_scan("a", reports), str)
+    drives = f"read.\n  out of service: b/d ({FULL})\n  unreachable: c/d\nRepair"
+    assert drives in capsys.readouterr().out
 
 
 def test_a_full_file_system_is_not_blamed_on_the_hardware() -> None:
@@ -44,11 +42,11 @@ def test_a_full_file_system_is_not_blamed_on_the_hardware() -> None:
 
 def test_a_drive_without_a_report_is_not_called_unconverted() -> None:
     upgrade = models.Upgrade(finalized=True, drives=2, converted_drives=1, layout="started")
-    assert format_upgrade_status(upgrade) == ["upgrade: finalized"]
+    assert format_upgrade_status(upgrade) == ["The upgrade is finalized. There is nothing to do."]
 
 
 @pytest.mark.parametrize("layout", ["off", "starting"])
 def test_each_step_of_an_upgrade_has_its_own_line(layout: str) -> None:
     upgrade = models.Upgrade(finalized=False, drives=2, converted_drives=0, layout=layout)
-    steps = [line.partition(":")[0] for line in format_upgrade_status(upgrade)]
-    assert steps == ["upgrade", "stored layout"]
+    first, second = format_upgrade_status(upgrade)
+    assert first.startswith("The upgrade") and second.startswith("The stored layout")

@@ -238,4 +238,4 @@ def test_waiting_is_the_remedy_while_a_change_frees_space(change: str, freed: in
 def test_status_names_the_fully_protected_space_first(capsys: pytest.CaptureFixture[str]) -> None:
     capacity = models.Capacity(free_bytes=500, protected_free_bytes=200)
     print_status(healthy_status().model_copy(update={"capacity": capacity}), Console())
-    assert "store 200 B, and 300 B more" in capsys.readouterr().out
+    assert "room for 200 B more, and 300 B more with less" in capsys.readouterr().out

@@ -13,6 +13,7 @@ import httpx
 import pytest
 
 from node.app.status.replication import fetch_replication_status
+from node.app.status.reports import NodeReport
 from node.base import limits
 from node.base.errors import LatestIsDeleteMarker, Unavailable, Undecided
 from node.base.model.buckets import MIGRATION
@@ -192,10 +193,11 @@ def test_target_catches_up_after_outage() -> None:
             await put(world, f"k{n}")
         await world.run_delivery(20)
         assert len(world.requests) < 40
+        reports = {"leader": NodeReport((), replication_causes={"default/there": "why"})}
         report = await world.on(
             2,
             lambda _, d: fetch_replication_status(
-                world.node(2).maintenance, "here", "why", deadline=d
+                world.node(2).maintenance, "here", reports, deadline=d
             ),
         )
         (there,) = report.destinations
@@ -203,6 +205,7 @@ def test_target_catches_up_after_outage() -> None:
         assert there.oldest_s is not None and there.oldest_s > 5
         delivery = world.node(1).maintenance.replication.status
         assert delivery.waiting["default/there"] == 5 and "cannot be reached" in delivery.problem
+        assert delivery.causes == {"default/there": delivery.problem}
         assert await state(world, "k0") == "PENDING"
         world.fault = lambda method, url: None
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
@@ -431,7 +434,7 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
         report = await world.on(
             2,
             lambda _, d: fetch_replication_status(
-                world.node(2).maintenance, "here", "", deadline=d
+                world.node(2).maintenance, "here", {}, deadline=d
             ),
         )
         assert [one.waiting for one in report.destinations] == [2]
