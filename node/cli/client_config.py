@@ -81,7 +81,7 @@ def load_client_config(
         node = _find_default_node(timeout_s)
     if credentials is None:
         node, credentials = _find_credentials(node, is_selected)
-    elif node and not node.is_trusted:
+    elif node and not node.is_trusted and node.read_credentials() != credentials:
         node = None
     if credentials is None:
         raise ConfigError(_explain_missing_credentials(s3, node))

@@ -98,6 +98,8 @@ def test_a_packaged_node_and_a_browser(servers, monkeypatch):
     file.write_text(f"{lines}HOLDFAST_S3_LISTEN=:{port}\n")
     succeed({}, "bucket", "create", "photos")
     assert run_cli({}, "status", "--console", console).returncode == 2
+    with pytest.raises(RequestFailed, match=r"^name is missing \(InvalidRequest\)$"):
+        AdminClient(load_client_config({})).request("POST", "/admin/v1/users", body={})
 
     response = request("GET", f"{url}/", headers=BROWSER)
     assert (response.status, response.headers["location"]) == (307, f"{console}/")
@@ -208,6 +210,14 @@ def test_a_certificate_error_names_its_remedy(tmp_path, options, has_ca, remedy)
         pytest.raises(RequestFailed, match=remedy),
     ):
         fetch(port, HOLDFAST_TLS_CA=str(authority.ca) if has_ca else "")
+
+
+def test_mc_verifies_the_certificate_of_another_server(tmp_path):
+    with serve_https(CertAuthority(tmp_path).files()) as port:
+        entry = {"url": f"https://127.0.0.1:{port}"}
+        with pytest.raises(RequestFailed, match="not trusted"):
+            Aliases(str(tmp_path), {}, verify_tls=True).connect(entry).request("GET", "/")
+        assert Aliases(str(tmp_path), {}, verify_tls=False).connect(entry).request("GET", "/")
 
 
 def test_an_invalid_port_is_reported():

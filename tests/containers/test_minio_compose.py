@@ -175,7 +175,7 @@ def test_certificates_at_minios_path_enable_tls(images, tmp_path):
         node.wait_until_passes("mc", "--insecure", "ready", "local")
         node.exec("holdfast", "healthcheck")
         alias = ["mc", "alias", "set", "s3", "https://127.0.0.1:9000", "minioadmin", "minioadmin"]
-        assert "CERTIFICATE_VERIFY_FAILED" in node.exec(*alias, code=1).stderr
+        node.exec(*alias)  # the node in the container names its certificate
         node.exec(*alias, "--insecure")
         live = f"https://{node.address()}/minio/health/live"
         assert request("GET", live, ca=made.ca).status == 200

@@ -65,6 +65,7 @@ class Aliases:
             user=entry.get("accessKey", ""),
             password=Secret(entry.get("secretKey", "")),
             region="us-east-1",
+            ca=self._environ.get("HOLDFAST_TLS_CA", ""),
             verify_tls=self._verify_tls,
         )
         return follow_local_node(config)
