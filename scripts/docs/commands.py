@@ -9,7 +9,7 @@ import typer.main
 from chaos.scenario import builtin_scenario_names, read_scenario
 from node.cli.app import app
 from node.cli.catalog import OLDER_SPELLINGS, SECTIONS
-from node.cli.command_help import format_default, format_parameter, format_usage, list_subcommands
+from node.cli.command_help import format_default, format_parameter, list_subcommands
 from node.cli.help_examples import EXAMPLES
 from node.cli.mc.__main__ import build_app as build_mc
 from scripts.docs.markup import format_help, format_names, format_table
@@ -25,7 +25,7 @@ All commands write their values in the same way:
 | value | how to write it |
 | --- | --- |
 | `DURATION` | `90s`, `15m`, `12h`, `30d`, or a combination such as `1h30m` |
-| `TIME` | a duration from now (`1h` is an hour ago where the time is past), or ISO 8601, as in `2026-03-01T14:30Z` |
+| `TIME` | `2026-03-01T14:30Z` (ISO 8601), or a duration: `--expires 1h` is in an hour, `--to 1h` an hour ago |
 | `BUCKET[/PREFIX]` | `photos` or `photos/2026/`, with or without `s3://` in front |
 | `[NODE:]PATH` | `/mnt/disk2` or `node2:/mnt/disk2`. A relative path works on the node's machine |
 
@@ -79,7 +79,6 @@ def _format_scenario(name: str) -> Row:
 
 def _render_command(name: str, command: Command, shared: list[Row]) -> Iterator[str]:
     yield f"{'####' if ' ' in name else '###'} holdfast {name}\n"
-    yield f"Usage: `{format_usage(name, command)}`\n"
     for paragraph in command.help.split("\n\n"):
         yield format_help(paragraph) + "\n"
     rows = [_format_row(parameter) for parameter in command.params if not parameter.hidden]

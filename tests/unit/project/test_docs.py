@@ -144,7 +144,7 @@ def test_command_check_finds_commands() -> None:
         " ".join(words)
         for words in documents.find_commands(documents.read_document("docs/reference/commands.md"))
     ]
-    assert "user add alice" in seen and any(each.startswith("plan --nodes") for each in seen)
+    assert "user create alice" in seen and any(each.startswith("plan --nodes") for each in seen)
     seen = [
         " ".join(words)
         for words in documents.find_commands(documents.read_document("docs/deploy/cluster.md"))

@@ -6,6 +6,7 @@ import pytest
 
 from node.base.config.declarations import OPTIONS
 from node.base.config.settings import InvalidConfig, load_settings
+from node.cli.catalog import OLDER_SPELLINGS
 from scripts.docs.generate import PAGES
 from tests import surface
 from tests.unit.project.documents import read_document
@@ -34,7 +35,10 @@ def test_generated_page_is_current(name):
 def test_every_released_name_has_an_entry(section, page, form):
     text = read_document(f"docs/reference/{page}.md")
     for name in surface.parse_surface(surface.FILE.read_text())[section].keys() - {"holdfast"}:
-        assert form.format(name.replace("/admin/v1", "")) in text, name
+        if name.removeprefix("holdfast ") in OLDER_SPELLINGS:
+            assert f"| `{name}` |" in text, name
+        else:
+            assert form.format(name.replace("/admin/v1", "")) in text, name
 
 
 def test_the_required_settings_are_marked():
