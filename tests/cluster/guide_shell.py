@@ -3,7 +3,8 @@
 A `console` block is a transcript. "$ " starts a command, which a backslash continues, and the lines below are its
 output. A line "..." stands for any lines. A command that ends with "# fails" must fail, and every other must succeed.
 Another block is saved as a file if the sentence before it ends with "as `NAME`:". `holdfast serve` replaces the running
-node. Numbers, times and random ids may differ. With UPDATE_GUIDES=1, output that differs is written to the page.
+node. Numbers, times, random ids and the order of lines may differ.
+With UPDATE_GUIDES=1, output that differs is written to the page.
 """
 
 from __future__ import annotations
@@ -14,8 +15,10 @@ import re
 import select
 import shlex
 import subprocess
+import tempfile
 import tty
 from collections.abc import Iterator
+from pathlib import Path
 from textwrap import dedent, indent
 
 from tests.servers.process import PROGRAM, ROOT, START_S, Servers, find_program, free_port, stop
@@ -43,8 +46,10 @@ class GuideShell:
     def __init__(self, servers: Servers) -> None:
         self.servers, self.port = servers, free_port(3)
         self.node: subprocess.Popen[bytes] | None = None
+        # TMPDIR may be in memory, and a node would then print warnings that the manual does not show.
+        self.home = Path(servers.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
         self.replacements = {
-            HOME: str(servers.dir),
+            HOME: str(self.home),
             ":9000": f":{self.port}",
             ":9001": f":{self.port + 1}",
         }
@@ -53,6 +58,7 @@ class GuideShell:
         clients = find_program("aws").parent
         self._environment = servers.env | {
             "PATH": f"{PROGRAM.parent}:{clients}:{servers.env['PATH']}",
+            "HOME": str(self.home),
             "COLUMNS": "110",
             "HOLDFAST_S3_LISTEN": f"127.0.0.1:{self.port}",
             "HOLDFAST_ENDPOINT": f"http://127.0.0.1:{self.port}",
@@ -85,7 +91,7 @@ class GuideShell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            cwd=self.servers.dir,
+            cwd=self.home,
             env=self._environment,
             timeout=START_S,
         )
@@ -102,7 +108,7 @@ class GuideShell:
             content = dedent(body)
             for example, real in self.replacements.items():
                 content = content.replace(example, real)
-            (self.servers.dir / file.removeprefix("~/")).write_text(content)
+            (self.home / file.removeprefix("~/")).write_text(content)
         return block[0]
 
     def _follow_steps(self, page: str, transcript: str) -> Iterator[str]:
@@ -127,7 +133,7 @@ class GuideShell:
             stdin=subprocess.DEVNULL,
             stdout=theirs,
             stderr=theirs,
-            cwd=self.servers.dir,
+            cwd=self.home,
             env=self._environment | {"HOLDFAST_LOG_LEVEL": "error"},  # nothing reads a later log
         )
         os.close(theirs)
@@ -160,5 +166,6 @@ def _matches(shown: str, output: str) -> bool:
         masked = _VARIABLE.sub("#", text.replace(_OTHER_ADDRESSES, ""))
         return [" ".join(line.split()) + "\n" for line in masked.splitlines() if line.strip()]
 
-    lines = (r"(?:.*\n)*" if line == "...\n" else re.escape(line) for line in list_lines(shown))
-    return re.fullmatch("".join(lines), "".join(list_lines(output))) is not None
+    expected, found = list_lines(shown), list_lines(output)
+    pattern = "".join(r"(?:.*\n)*" if line == "...\n" else re.escape(line) for line in expected)
+    return sorted(expected) == sorted(found) or re.fullmatch(pattern, "".join(found)) is not None

@@ -28,11 +28,9 @@ def test_bucket_settings():
     with Servers() as servers:
         shell, target = GuideShell(servers), Holdfast(servers, "target")
         shell.run(f"export HOLDFAST_REPLICATION_TARGETS=backup={target.target}")
-        shell.replacements["https://s3.example.com"] = target.url
         shell.follow("docs/start/tutorial.md", end="## 6.")
-        shell.run(
-            ". data/holdfast.env; export AWS_ACCESS_KEY_ID=$HOLDFAST_ROOT_USER AWS_SECRET_ACCESS_KEY=$HOLDFAST_ROOT_PASSWORD"
-        )
+        shell.run(". data/holdfast.env; export AWS_ACCESS_KEY_ID=$HOLDFAST_ROOT_USER")
+        shell.run(". data/holdfast.env; export AWS_SECRET_ACCESS_KEY=$HOLDFAST_ROOT_PASSWORD")
         for page in (
             "buckets/replication",
             "buckets/lifecycle",
