@@ -59,7 +59,7 @@ def test_an_unmounted_disk_and_a_lost_version_are_named(
     page = visit("/cluster", width=360)
     health = page.get_by_role("region", name="Health")
     expect(health).to_contain_text("Read-only")
-    expect(health.get_by_text(str(world.drive(1, 2)))).to_have_count(1)
+    expect(health.get_by_role("listitem").filter(has_text=str(world.drive(1, 2)))).to_have_count(1)
     with pytest.raises(ClientError):
         s3.get_object(**at, VersionId=version)
     expect(health).to_contain_text("1 object cannot be read")

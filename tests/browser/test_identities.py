@@ -75,7 +75,7 @@ def test_a_policy_is_written_with_completion_and_checked(console: Page, iam: Any
     document.evaluate("(field, at) => field.setSelectionRange(at, at)", place)
     document.press("j")
     document.press("Backspace")
-    expect(console.get_by_role("option").first).to_have_text("s3:GetObject")
+    expect(console.get_by_role("listbox").get_by_role("option").first).to_have_text("s3:GetObject")
     document.press("Enter")
     expect(console.get_by_text("The policy is valid.")).to_be_visible()
     console.get_by_label("Action").fill("s3:GetObject")

@@ -173,6 +173,9 @@ class FakeClusterView:
             raise self.failure
         return with_problems(self.facts.model_copy(update={"standby": self.standby_status()}))
 
+    def list_node_names(self) -> tuple[str, ...]:
+        return tuple(each.name for each in self.facts.nodes)
+
     async def refresh_usage(self) -> None:
         pass
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
+from dataclasses import replace
 from importlib.metadata import version
 from typing import Any
 
@@ -44,6 +45,7 @@ from node.api.iam.local_client import LocalIamClient
 from node.api.s3.local_client import LocalS3Client
 from node.base.config.settings import Settings
 from node.base.errors import HoldfastError
+from node.base.model.single_node import SINGLE_NODE, omit_single_node
 from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.requests import RequestMetrics
@@ -155,6 +157,9 @@ def create_console(
 
 def _add_error_handlers(app: FastAPI, pages: PageRenderer) -> None:
     def respond(request: Request, fault: HttpErrorDetails) -> Response:
+        if SINGLE_NODE in fault.message:
+            nodes = pages.services.view.list_node_names()
+            fault = replace(fault, message=omit_single_node(fault.message, nodes))
         if is_html_page_path(request.url.path):
             return pages.render_error(request, fault)
         headers = {"retry-after": str(fault.retry_after_s)} if fault.retry_after_s else None

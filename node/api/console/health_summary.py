@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from node.api.admin.models import ClusterStatus, Problem
-from node.base.model.quantities import format_count, format_size
+from node.base.model.quantities import format_size
 from node.base.model.redundancy import describe_current_redundancy
 from node.base.model.store_summary import describe_alert_targets, describe_fill
 
@@ -103,10 +103,10 @@ def _answer_safety(status: ClusterStatus) -> Answer:
         level, short, details = Severity.BAD, "Not known", ["This node is not ready to check."]
     elif tolerance == 0:
         level, short = Severity.DEGRADED, "Not if a drive fails"
-    elif any(each.shares_disk for each in sets):
-        level, short = Severity.DEGRADED, "Not if a shared device fails"
     elif any(each.needs_action for each in problems):
         level, short = Severity.DEGRADED, "It needs your attention"
+    elif any(each.shares_disk for each in sets):
+        level, short = Severity.DEGRADED, "Not if a shared device fails"
     elif any(each.severity != "info" or each.code == "RedundancyReduced" for each in problems):
         level, short = Severity.DEGRADED, "Less protected than usual"
     elif unreported:
@@ -143,10 +143,12 @@ def _answer_space(status: ClusterStatus) -> Answer:
     if fullest := max(fills, default=0.0):
         drive = "The fullest drive" if fills[1:] else "The drive"
         details.append(f"{drive} is {fullest:.0%} full, including any other files on it.")
-    if format_size(capacity.protected_free_bytes) != format_size(capacity.free_bytes):
-        details.append(
-            f"{format_size(capacity.protected_free_bytes)} more fit with full redundancy."
-        )
+    if capacity.free_bytes and not capacity.protected_free_bytes:
+        details.append("New objects get less than full redundancy.")
+    elif (protected := format_size(capacity.protected_free_bytes)) != format_size(
+        capacity.free_bytes
+    ):
+        details.append(f"Only {protected} of that room has full redundancy.")
     if capacity.reclaimable_bytes > capacity.free_bytes / 100:
         size = format_size(capacity.reclaimable_bytes)
         details.append(f"{size} more will fit once deleted and moved data is freed.")
@@ -168,9 +170,8 @@ def answer_notification(status: ClusterStatus) -> Answer:
     if not targets:
         how = "To get alerts by e-mail, chat or webhook, set `HOLDFAST_ALERT_URLS` and restart."
         return Answer(Severity.DEGRADED, "No one is notified", (how,))
-    short = f"Alerts go to {format_count(len(targets), 'target')}"
     check = "To check that, run `holdfast alerts test`."
-    return Answer(Severity.GOOD, short, (describe_alert_targets(targets), check))
+    return Answer(Severity.GOOD, "Notifications are on", (describe_alert_targets(targets), check))
 
 
 def _list_layout_notes(status: ClusterStatus) -> list[str]:

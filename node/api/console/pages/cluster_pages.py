@@ -19,7 +19,7 @@ from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 from node.base import limits
 from node.base.errors import ClientError, CodedError, HoldfastError
 from node.base.model.replication import REPLICATION
-from node.base.model.single_node import SINGLE_NODE, omit_single_node
+from node.base.model.single_node import omit_single_node
 
 NAVIGATION = (
     MenuEntry(group="Cluster", title="Health", path="/cluster", icon="cluster", action="admin:GetCluster"),
@@ -160,11 +160,7 @@ def _add_auto_refresh_page(
 
 def _make_name_omitter(services: RouteServices) -> Callable[[str], str]:
     """Returns a function that removes the internal name of a single node from a text."""
-    if services.settings.node != SINGLE_NODE:
-        return str
-    return partial(
-        omit_single_node, nodes=[each.name for each in services.view.cluster_status().nodes]
-    )
+    return partial(omit_single_node, nodes=services.view.list_node_names())
 
 
 async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:

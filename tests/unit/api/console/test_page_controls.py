@@ -13,8 +13,9 @@ import pytest
 from iam import directory as directories
 from node.api.admin import models
 from node.api.console.layout_advice import list_buttons, refer_to_buttons
+from node.base.model.single_node import SINGLE_NODE
 from node.base.model.standby import Role
-from tests.fakes.console_server import Console, healthy_status
+from tests.fakes.console_server import Console, healthy_status, make_node
 from tests.fakes.standby_status import make_status
 from tests.unit.api.console.users import allow, directory_of, user
 from tests.unit.services.identity.identity_cluster import change
@@ -141,6 +142,19 @@ async def test_only_old_writes_are_shown_as_in_doubt() -> None:
         repair = models.RepairStatus(undecided=3, undecided_oldest_s=age_s)
         console.view.facts = healthy_status().model_copy(update={"repair": repair})
         assert ("In-doubt" in (await root.get("/cluster")).text) == (age_s > 1)
+
+
+async def test_a_single_node_does_not_show_its_internal_name() -> None:
+    console = Console()
+    root = await console.logged_in()
+    nodes = (make_node(1, name=SINGLE_NODE),)
+    console.view.facts = healthy_status().model_copy(update={"node": SINGLE_NODE, "nodes": nodes})
+    for path in ("/cluster", "/alerts"):
+        assert SINGLE_NODE not in re.sub(r"<[^>]*>", "", (await root.get(path)).text)
+    body = {"node": SINGLE_NODE, "path": "/nowhere"}
+    assert (
+        "this node has no" in (await root.post("/admin/v1/drives/accept", json=body)).text.lower()
+    )
 
 
 def test_advice_names_only_the_buttons_that_do_the_same_and_are_shown() -> None:
