@@ -29,7 +29,7 @@ def _import_identities(
     ] = "",
     partial: Partial = False,
 ) -> None:
-    """Import users, groups, policies and access keys with their existing secrets. The import is atomic."""
+    """Import users, groups, policies and keys from MinIO or RustFS. Keys keep their secrets. It is atomic."""
     query = (("root", root),)
     import_archive(api, "/identities/import", archive, query, dry_run=dry_run, partial=partial)
 
@@ -45,7 +45,7 @@ def _fix_imported_policies(
     dry_run: DryRun = False,
     root: Annotated[str, typer.Option(help="The value of --root in the import.")] = "",
 ) -> None:
-    """Fix policies that Holdfast 0.1.0 imported, so that they grant the same permissions as in MinIO.
+    """Correct policies that Holdfast 0.1.0 imported. They then grant the same permissions as in MinIO.
 
     Policies that were edited after the import are listed and left unchanged.
     """

@@ -239,14 +239,14 @@ def verify_migration(
 
 def repair_migration(
     api: AdminApi,
-    path: Annotated[str, typer.Argument(metavar="BUCKET[/PREFIX]", help="Bucket in this store.")],
+    bucket: Annotated[str, typer.Argument(metavar="BUCKET[/PREFIX]", help="Bucket in this store.")],
     prefix: Annotated[str, typer.Option(help="Repair only the keys with this prefix.")] = "",
 ) -> None:
     """Correct what `verify` found missing or different.
 
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
-    bucket, prefix = split_object_path(path, prefix)
+    bucket, prefix = split_object_path(bucket, prefix)
     report = _run_migration_task(api, bucket, "repair", {"prefix": prefix})
     raise typer.Exit(1 if report.failed else 0)
 

@@ -17,7 +17,9 @@ from node.cli.terminal_output import make_plain_console, print_line
 Source = Annotated[
     str, typer.Argument(help="Name of the remote target in HOLDFAST_REPLICATION_TARGETS.")
 ]
-Buckets = Annotated[list[str] | None, typer.Argument(help="Source buckets. Default: all.")]
+Buckets = Annotated[
+    list[str] | None, typer.Argument(metavar="[BUCKET]...", help="Source buckets. Default: all.")
+]
 Into = Annotated[
     str, typer.Option(help="Name of the destination bucket. Requires a single source bucket.")
 ]

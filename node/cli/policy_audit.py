@@ -20,7 +20,7 @@ _FAULTS = {
 
 
 def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
-    """List the buckets and roles whose policies applied to the wrong principals before 0.3.0.
+    """List policies that applied to the wrong users before 0.3.0. It names their buckets and roles.
 
     It checks all accounts and changes nothing.
     """

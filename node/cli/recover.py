@@ -36,7 +36,7 @@ def recover_objects(
         typer.Argument(metavar="DRIVE...", help="The drives' folders, in any order."),
     ],
     to: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Write each object to DIR/BUCKET/KEY.")
+        Path | None, typer.Option(metavar="FOLDER", help="Write each object to FOLDER/BUCKET/KEY.")
     ] = None,
     path: Annotated[
         str,

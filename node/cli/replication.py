@@ -136,8 +136,9 @@ def _print_status(response: object, as_json: bool) -> None:
         print_line(line)
 
 
-COMMANDS: dict[str, Command] = replication_add.COMMANDS | {
+COMMANDS: dict[str, Command] = {
     "status": _show_status,
+    **replication_add.COMMANDS,
     "verify": _verify,
     "resync": _start_resync,
 }

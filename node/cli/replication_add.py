@@ -23,7 +23,7 @@ _TARGET_ERRORS = ("NoSuchTarget", "TargetUnusable")
 
 def add_replication(
     api: AdminApi,
-    buckets: Annotated[list[str], typer.Argument(help="Source buckets.")],
+    buckets: Annotated[list[str], typer.Argument(metavar="BUCKET...", help="Source buckets.")],
     to: Annotated[
         str,
         typer.Option(

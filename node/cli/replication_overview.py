@@ -70,7 +70,7 @@ def _list_rows(
             bucket.name,
             "-",
             "",
-            "not replicated" + ("" if bucket.gap else ", but the standby has a copy"),
+            "not replicated" + ("" if bucket.gap else ", but covered by the standby"),
         )
         return
     for row in status.destinations:

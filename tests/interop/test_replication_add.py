@@ -146,7 +146,9 @@ def test_the_printed_policy_suffices_to_copy_existing_objects(world, target):
     assert json.loads(policy) == json.loads(make_policy(ACTIONS[target] - unused, plain, locked))
 
     world.allow(target, policy)
-    assert "warning" not in world.add(plain, locked, to=target)
+    asked, _, done = world.add(plain, locked, to=target).partition("Not copied:")
+    assert "warning" not in done
+    assert asked.count("warning") == asked.count("(KMS)") == (target == "minio")
     world.s3.put_object(Bucket=plain, Key="new", Body=b"new")
     world.wait_for_objects(target, plain, "kms", "new", "old")
     world.wait_for_objects(target, locked, "kept")
