@@ -214,11 +214,15 @@ def test_user_with_one_bucket_gets_only_bucket_pages(
     page = visit(user=new_user(iam, "guest", allowed))
     expect(page).to_have_url(f"{world.members[0].console}/buckets")
     expect(page.get_by_role("navigation", name="Pages").get_by_role("link")).to_have_text(
-        ["Holdfast", "Buckets"]
+        ["Holdfast", "Buckets", "Manual"]
     )
     page.get_by_role("table").get_by_role("link", name=bucket, exact=True).click()
     page.get_by_role("link", name="a.txt", exact=True).click()
     expect(page.get_by_label("Preview of a.txt")).to_have_text("a")
+    expect(page.get_by_role("dialog").get_by_role("button", name="Delete")).to_have_count(0)
+    # If the permissions cannot be read, the action is offered and the node refuses it.
+    page.route("**/api/permissions?*", lambda route: route.abort())
+    page.reload()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     page.get_by_role("dialog", name="Delete a.txt?").get_by_role("button", name="Delete").click()
     expect(page.get_by_role("alert")).to_contain_text("Ask your administrator for permission.")

@@ -7,7 +7,7 @@ from typing import Any
 
 from playwright.sync_api import Locator, Page, Route, expect
 
-from tests.browser.conftest import Visit, allow, check_access, new_bucket, new_user
+from tests.browser.conftest import Visit, allow, check_access, new_bucket, new_user, policy
 
 
 def fill(s3: Any, bucket: str, *keys: str) -> str:
@@ -59,8 +59,8 @@ def test_a_folder_is_renamed_and_failures_are_listed(visit: Visit, s3: Any) -> N
 def test_a_move_asks_before_it_publishes_or_overwrites(console: Page, s3: Any) -> None:
     bucket = fill(s3, new_bucket(s3, "moved-from"), "d/a", "d/b", "e")
     target = fill(s3, new_bucket(s3, "moved-to"), "in/d/b")
-    policy = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::moved-to/in/d/*"}}'
-    s3.put_bucket_policy(Bucket=target, Policy=policy)
+    public = allow("s3:GetObject", f"arn:aws:s3:::{target}/in/d/*", Principal="*")
+    s3.put_bucket_policy(Bucket=target, Policy=policy(public))
     console.goto(f"/buckets/{bucket}")
     form = start(console, "Move", "d/", "e")
     form.get_by_label("Destination folder").fill("d/sub")

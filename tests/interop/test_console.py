@@ -77,6 +77,9 @@ def test_a_cold_object_leaves_its_storage_class_only_with_consent(node: Holdfast
     with session(node) as console:
         refused = console.post("/buckets/cooling/rewrite?key=a", json=edit)
         assert refused.json()["code"] == "StorageClassNotKept"
+        order = {"bucket": "cooling", "key": "b", "move": True}
+        refused = console.post("/buckets/cooling/copy?key=a", json=order)
+        assert refused.json()["code"] == "StorageClassNotKept"
         assert node.s3.head_object(**named)["Metadata"] == {}
         console.post("/buckets/cooling/rewrite?key=a", json=edit | {"accept_standard_class": True})
     found = node.s3.get_object(**named)

@@ -221,7 +221,14 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
         """Copies or moves an object with its headers, metadata, tags and encryption. Repeating it is safe."""
         requester = await access.authenticate(request)
         order = CopyOrder(**wanted.model_dump())
-        await data.copy_or_move(request.scope, requester.caller, bucket, key, order)
+        await data.copy_or_move(
+            request.scope,
+            requester.caller,
+            bucket,
+            key,
+            order,
+            deadline=get_request_deadline(request),
+        )
 
     @router.post("/buckets/{bucket}/zip", response_class=Response)
     async def download_zip(

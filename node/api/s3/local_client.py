@@ -397,18 +397,25 @@ class LocalS3Client:
         await self._authorize_and_run(request, copy)
 
     async def copy_or_move(
-        self, scope: Scope, caller: Caller, bucket: str, key: str, order: moving.CopyOrder
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        order: moving.CopyOrder,
+        *,
+        deadline: float,
     ) -> None:
         """Copies the current version, and for a move then deletes it; see node.api.s3.handlers.moving."""
         if (bucket, key) == (order.bucket, order.key):
             raise CodedError("InvalidRequest", "The new name is the same as the old one.")
 
         def build(operation: str, bucket: str, key: str) -> Request:
-            # Each step has its own time limit, and the caller's current permissions: a copy may take hours.
+            # The copy may take hours, so the deletion needs its own time limit and the current permissions.
             clock = self.services.clock
             current = refresh_caller(self.services.identity, caller, clock.now(), is_transfer=True)
-            deadline = clock.monotonic() + OPEN_TIMEOUT_S
-            request = self._build_request(operation, scope, current, bucket, key, deadline=deadline)
+            until = deadline if operation == "CopyObject" else clock.monotonic() + OPEN_TIMEOUT_S
+            request = self._build_request(operation, scope, current, bucket, key, deadline=until)
             request.headers.pop("content-type", None)  # the type of the console's own request
             return request
 

@@ -32,7 +32,7 @@ async function expireOldVersions(bucket) {
   const stored = one(all(tree, "Rule").find((rule) => one(rule, "ID") === RULE_ID && one(rule, "Status") === "Enabled"), "NoncurrentVersionExpiration", "NoncurrentDays");
   const days = h("input", { type: "number", min: 1, max: 36_500, step: 1, value: stored, placeholder: "Never" });
   const expiring = others.filter((rule) => rule.NoncurrentVersionExpiration && one(rule, "Status") === "Enabled").length;
-  const state = stored ? `Old versions in the bucket ${bucket} expire after ${plural(Number(stored), "day")}.` : !expiring && `Old versions in the bucket ${bucket} are kept forever.`;
+  const state = stored ? `Old versions in the bucket ${bucket} expire after ${plural(Number(stored), "day")}.` : !expiring && status !== "Disabled" && `Old versions in the bucket ${bucket} are kept forever.`;
   return formDialog("Expire old versions", [
     state && h("p", {}, h("b", {}, state)),
     status === "Disabled" && h("p", {}, "Versioning is off, so there are no old versions yet."),

@@ -2,7 +2,7 @@
 import { consoleUrl } from "./base.js";
 import { h } from "./dom.js";
 import { call, ApiError } from "./http.js";
-import { showError, dialog, confirmAction } from "./messages.js";
+import { showError, dialog, confirmAction, formButtons } from "./messages.js";
 import { s3, x } from "./s3.js";
 import { quotaFields, readQuota } from "./quota.js";
 import { ENABLE_OBJECT_LOCK } from "./settings_forms.js";
@@ -43,7 +43,7 @@ create?.addEventListener("click", () => {
     h("label", { class: "check" }, versioning, h("span", {}, "Bucket Versioning", h("small", {}, "Overwritten and deleted objects can be restored."))),
     h("label", { class: "check" }, lock, h("span", {}, "Object Lock", h("small", {}, "Protects objects from deletion for a retention period. Requires versioning."))),
     limits && quotaFields(),
-    h("div", { class: "choices" }, h("button", {}, "Create")),
+    formButtons("Create"),
   ));
   name.focus();
 });

@@ -13,6 +13,7 @@ const CONCURRENCY = 4;
 const FAILURES_SHOWN = 100;
 const MAX_CONFLICTS = 1000; // that one question covers
 const SLOWEST_BYTES_PER_MS = 1000;
+const MAX_RETRIED_BYTES = 2 ** 30; // a larger copy may still be running when a proxy gives up
 const WORDS = { Rename: ["Renaming", "Renamed"], Move: ["Moving", "Moved"], Copy: ["Copying", "Copied"] };
 
 const parentOf = (key) => key.slice(0, key.replace(/\/$/, "").lastIndexOf("/") + 1);
@@ -73,8 +74,9 @@ class Transfer {
     if (this.target === this.bucket && this.entries.some((each) => contains(each, to))) return this.#fail(key, "Its new name is among the selected objects. Choose another destination.");
     const body = { bucket: this.target, key: to, move: this.move, overwrite, accept_public: this.#acceptsPublic };
     const timeout = LONG_MS + Math.round(size / SLOWEST_BYTES_PER_MS);
+    const send = () => call("POST", address(`${api(this.bucket)}/copy`, { key }), body, { timeout });
     try {
-      await withRetries(() => call("POST", address(`${api(this.bucket)}/copy`, { key }), body, { timeout }));
+      await (size > MAX_RETRIED_BYTES ? send() : withRetries(send));
       this.done += 1;
       this.size += size;
     } catch (error) {
@@ -112,14 +114,17 @@ const REASONS = {
 };
 
 // ---- progress and result -----------------------------------------------------------------------------------------------
+/** A long key must not push its reason out of view. */
+const shorten = (key) => key.replace(/^(.{60}).{20,}(.{60})$/su, "$1…$2");
+
 function report({ failed, failures, existing, conflicts }) {
   const list = (label, rows) => h("ul", { class: "names", tabindex: 0, "aria-label": label }, rows);
   const first = (all, shown) => (all > shown.length ? `. The first ${count(shown.length)} are:` : ":");
   const skipped = conflicts.slice(0, FAILURES_SHOWN);
   return [
-    failed > 0 && [h("p", { class: "bad" }, `${plural(failed, "object")} failed${first(failed, failures)}`), list("Objects that failed", failures.map(({ key, reason }) => h("li", {}, key, h("small", {}, reason))))],
+    failed > 0 && [h("p", { class: "bad" }, `${plural(failed, "object")} failed${first(failed, failures)}`), list("Objects that failed", failures.map(({ key, reason }) => h("li", {}, shorten(key), h("small", {}, reason))))],
     existing > 0 && h("p", { class: "warn" }, `Skipped ${plural(existing, "object")} whose new name is taken${skipped.length ? first(existing, skipped) : "."}`),
-    skipped.length > 0 && list("Objects that were skipped", skipped.map(({ key }) => h("li", {}, key))),
+    skipped.length > 0 && list("Objects that were skipped", skipped.map(({ key }) => h("li", {}, shorten(key)))),
   ];
 }
 
@@ -127,8 +132,8 @@ function report({ failed, failures, existing, conflicts }) {
 async function runInDialog(action, bucket, target, entries) {
   const [doing, did] = WORDS[action];
   const total = entries.some((each) => each.folder) ? null : entries.length;
-  const bar = h("progress", { max: total, value: total && 0, "aria-label": "Progress" });
-  const line = h("p", { role: "status" }, "Starting…");
+  const bar = h("progress", { max: total, value: total && 0, hidden: !(total > 1), "aria-label": "Progress" });
+  const line = h("p", { role: "status" }, "In progress. A large object can take several minutes.");
   const tally = () => `${did} ${plural(job.done, "object")} (${bytes(job.size)}).`;
   const job = new Transfer(bucket, target, entries, action !== "Copy", () => {
     if (total) bar.value = job.done + job.failed + job.existing;
@@ -136,7 +141,7 @@ async function runInDialog(action, bucket, target, entries) {
   });
   const stop = button("Stop", () => {
     job.stopped = stop.disabled = true;
-    stop.textContent = "Stopping…";
+    stop.textContent = "Stopping after the current objects…";
   });
   const inside = h("div", {}, bar, line, h("p", { class: "hint" }, "Keep this page open. If you stop or close it, nothing is lost, and you can repeat the action to continue."), h("div", { class: "choices" }, stop));
   const shown = dialog(doing, inside);

@@ -7,7 +7,7 @@ import { button, h, icon } from "./dom.js";
 import { visible } from "./escaping.js";
 import { bytes, count, local, plural } from "./format.js";
 import { call, ApiError, csrfHeaders } from "./http.js";
-import { showError, dialog, clearErrors, toast } from "./messages.js";
+import { showError, formDialog, clearErrors, toast } from "./messages.js";
 import { moveOrCopy, rename } from "./moving.js";
 import { offered, offeredOn } from "./offered.js";
 import { showPublicBadge } from "./public.js";
@@ -370,20 +370,11 @@ async function createFolder(key) {
 
 $("new-folder").addEventListener("click", () => {
   const name = h("input", { required: true, maxlength: 255, autocomplete: "off" });
-  const make = async (event) => {
-    event.preventDefault();
+  formDialog("Create folder", h("label", {}, "Folder name", name), "Create", async () => {
     const key = `${view.prefix}${name.value.replace(/^\/+|\/+$/g, "")}/`;
-    try {
-      await createFolder(key);
-      shown.close();
-      navigate({ prefix: key, begin: "", search: "", open: "" });
-    } catch (error) {
-      showError(error);
-    }
-  };
-  const form = h("form", { class: "stack", onsubmit: make }, h("label", {}, "Folder name", name), h("div", { class: "choices" }, h("button", {}, "Create")));
-  const shown = dialog("Create folder", form);
-  name.focus();
+    await createFolder(key);
+    navigate({ prefix: key, begin: "", search: "", open: "" });
+  });
 });
 $("upload-files").addEventListener("click", () => chooseFiles($("files"), bucket, () => view.prefix));
 $("upload-folder").addEventListener("click", () => chooseFiles($("folder"), bucket, () => view.prefix));

@@ -109,7 +109,8 @@ async def test_only_a_public_object_has_a_plain_url(console: Console) -> None:
     assert await url_path("pub/../a") == "photos/pub%2F..%2Fa"
     for key in ("other", "pub/secret", "tagged"):
         assert await url_path(key) is None
-    block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>"
+    flag = "<RestrictPublicBuckets>true</RestrictPublicBuckets>"
+    block = f"<PublicAccessBlockConfiguration>{flag}</PublicAccessBlockConfiguration>"
     await root.post("/api/buckets/photos/operations/PutPublicAccessBlock", content=block)
     assert await url_path("pub/a") is None
 
