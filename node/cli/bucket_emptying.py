@@ -6,23 +6,18 @@ import base64
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
-from urllib.parse import unquote_plus
+from itertools import islice
 from xml.etree.ElementTree import tostring
 
 from defusedxml.ElementTree import fromstring
 
-from node.cli.admin_requests import Query, quote_path_segment
+from node.cli.admin_requests import quote_path_segment
+from node.cli.bucket_folders import Folder, Version, iter_versions
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path, table_to_xml
 
 # Far below S3's limit of 1,000, so that a busy cluster deletes a batch within the client's timeout.
 BATCH_VERSIONS = 100
-
-
-@dataclass(frozen=True, slots=True)
-class Version:
-    key: str
-    id: str
 
 
 @dataclass(slots=True)
@@ -37,29 +32,14 @@ class EmptyingResult:
 def empty_bucket(client: BucketClient, bucket: str) -> EmptyingResult:
     """Makes one pass over the bucket, so it ends even if versions are locked. It never bypasses object lock."""
     result = EmptyingResult()
-    for page in _list_versions(client, bucket):
+    versions = iter_versions(client, Folder(bucket), BATCH_VERSIONS)
+    while page := list(islice(versions, BATCH_VERSIONS)):
         refusals = list(_delete_versions(client, bucket, page))
         result.deleted += len(page) - len(refusals)
         result.refused += len(refusals)
         if refusals and not result.first_refusal:
             result.first_refusal = refusals[0]
     return result
-
-
-def _list_versions(client: BucketClient, bucket: str) -> Iterator[list[Version]]:
-    first: Query = (("versions", ""), ("encoding-type", "url"), ("max-keys", str(BATCH_VERSIONS)))
-    query = first
-    while True:
-        page = fromstring(client.request("GET", bucket_path(bucket), query))
-        yield [
-            Version(unquote_plus(entry.findtext("{*}Key", "")), entry.findtext("{*}VersionId", ""))
-            for entry in (*page.iterfind("{*}Version"), *page.iterfind("{*}DeleteMarker"))
-        ]
-        if page.findtext("{*}IsTruncated") != "true":
-            return
-        query = (*first, ("key-marker", unquote_plus(page.findtext("{*}NextKeyMarker", ""))))
-        if version := page.findtext("{*}NextVersionIdMarker"):
-            query += (("version-id-marker", version),)
 
 
 def _delete_versions(client: BucketClient, bucket: str, versions: list[Version]) -> Iterator[str]:

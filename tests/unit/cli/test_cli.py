@@ -304,7 +304,7 @@ def test_account_add_prints_the_secret(node: str) -> None:
     ("command", "method", "path", "body"),
     [
         ("user remove a/b", "DELETE", "/users/a%2Fb", None),
-        ("key remove anna K1", "DELETE", "/users/anna/keys/K1", None),
+        ("key remove anna K1", "DELETE", "/keys/K1?user=anna", None),
         ("policy attach readonly anna", "PUT", "/users/anna/policies/readonly", None),
         ("policy detach readonly anna", "DELETE", "/users/anna/policies/readonly", None),
         ("policy remove readonly", "DELETE", "/policies/readonly", None),
@@ -336,7 +336,9 @@ def test_command_sends_the_expected_request(
     node: str, command: str, method: str, path: str, body: object
 ) -> None:
     target = f"/admin/v1{path}"
-    Node.answers = {target.partition("?")[0]: (200, BUCKET if "quota" in path else {})}
+    Node.answers = {
+        target.partition("?")[0]: (200, BUCKET if "quota" in path else {"user": "anna"})
+    }
     done = run(*command.split(), "--console", node, **ROOT)
     assert done.exit_code == 0, done.output
     asked = Node.asked[0]
