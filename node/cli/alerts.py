@@ -33,9 +33,13 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
             result = f"failed: {target.error}" if target.error else "sent"
             print_line(f"target {target.name}: {result}")
         if any(target.error for target in targets):
-            print_line("Correct the server, or HOLDFAST_ALERT_URLS and restart. Then test again.")
+            print_line(
+                "Correct the server, or HOLDFAST_ALERT_URLS and restart. Then test again.", err=True
+            )
         else:
-            print_line("Check that the test message has arrived. Real alerts take the same way.")
+            print_line(
+                "Check that the test message has arrived. Real alerts take the same way.", err=True
+            )
     raise typer.Exit(1 if any(target.error for target in targets) else 0)
 
 

@@ -72,7 +72,8 @@ def _describe_space(capacity: responses.Capacity, usage: responses.ClusterUsage 
     free, protected = capacity.free_bytes, capacity.protected_free_bytes
     if not (free or capacity.full):
         return "not known until enough drives are online"
-    text = describe_fill(usage and usage.size_bytes + (usage.upload_bytes or 0), protected or free)
+    stored = usage.size_bytes + (usage.upload_bytes or 0) if usage else None
+    text = describe_fill(stored, protected or free)
     if free - protected > free / 100:
         text += f", and {format_size(free - protected)} more" if protected else ""
         text += " with less or no redundancy"

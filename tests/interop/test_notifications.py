@@ -98,7 +98,7 @@ def test_the_test_command_reports_each_target_and_reveals_no_secret(inbox: Inbox
     with Servers() as servers:
         node = Holdfast(servers, "data", HOLDFAST_ALERT_URLS="\r\n".join(expected))
         output = node.command("alerts", "test", code=1)
-        for line, result in zip(output.splitlines(), expected.values(), strict=True):
+        for line, result in zip(output.splitlines()[:-1], expected.values(), strict=True):
             assert result in line
         assert [mail["To"] for mail in inbox.mails] == ["ann@example.com"]
         assert [post["type"] for post in inbox.posts] == ["info"]
