@@ -132,7 +132,9 @@ class LocalIamClient:
         call = await self._build_request(scope, caller, deadline)
         wanted = action if isinstance(action, str) else action(call.account_directory)
         if not _is_action_allowed(call, wanted, given):
-            raise AuthError("AccessDenied", "Access Denied")
+            # An action that depends on the directory would reveal what exists in it.
+            reason = f": {action} is not allowed" if isinstance(action, str) else ""
+            raise AuthError("AccessDenied", f"Access Denied{reason}")
         return AuthorizedDirectory(call, wanted)
 
     async def run_action(
@@ -153,7 +155,7 @@ class LocalIamClient:
             for name, value in given.items()
         }
         if not _is_action_allowed(call, action, given):
-            raise AuthError("AccessDenied", "Access Denied")
+            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
         return await row.handler(replace(call, params=given)) or {}
 
     async def assume_role(
