@@ -146,18 +146,17 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
     }
     drive = f"{world.peer_name(2)}{world.drive_path(2, 3)}"
-    pages = ("troubleshooting", "repair", "replace", "restart", "pools", "jobs")
+    pages = ("troubleshooting", "repair", "lost-objects", "replace", "restart", "pools", "jobs")
     tasks = [
         documents.fenced_text(documents.read_document(f"docs/{name}.md"))
         for name in (*(f"operate/{p}" for p in pages), "buckets/README", "buckets/replication")
     ]
-    for words in documents.find_commands(
-        "\n".join([documents.read_document("docs/ALERTS.md"), *tasks])
-    ):
+    manual = "\n".join([documents.read_document("docs/ALERTS.md"), *tasks])
+    for words in documents.find_commands(manual.replace("$ holdfast", "holdfast")):
         command = " ".join(words).replace("BUCKET", "photos")
         command = command.replace("jobs resume NAME", "jobs resume scrub")
         command = command.replace("address URL", f"address {settings['HOLDFAST_ENDPOINT']}")
-        command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
+        command = re.sub(r"NODE:PATH|node2:9002/data/disk3|/mnt/disk2", drive, command)
         command = re.sub(r"--to \d\S+", f"--to {datetime.now(UTC).isoformat()}", command)
         # These stop a node or need a stopped one. See test_node_commands.py, test_salvage_mid_rebuild.py and
         # tests/contract/recovery.

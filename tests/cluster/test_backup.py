@@ -18,11 +18,21 @@ from tests.servers.holdfast import Holdfast
 from tests.servers.process import ROOT, Servers, aws_client, until
 
 pytestmark = pytest.mark.timeout(400)
-PAGE = (ROOT / "docs/operate/backup.md").read_text().replace("\\\n", "")
-REPLICATE, CREATE, RESTORE, FINISH = (
-    [shlex.split(command) for command in re.split(r"\n(?=\w)", block)]
-    for block in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-)
+PAGE = (ROOT / "docs/operate/backup.md").read_text()
+
+
+def read_commands(begin: str, end: str) -> list[list[str]]:
+    """Returns the commands of the page's transcripts between two texts."""
+    section = PAGE[PAGE.index(begin) : PAGE.index(end)]
+    commands = re.findall(r"^ *\$ (.*)", section, re.MULTILINE)
+    assert commands, begin
+    return [shlex.split(command) for command in commands]
+
+
+REPLICATE = read_commands("## Back up objects", "**Check the result:**")
+CREATE = read_commands("## Back up identities", "## Restore")
+RESTORE = read_commands("## Restore", "Let the applications connect")
+FINISH = read_commands("Let the applications connect", "### What comes back")
 NEW_ROOT = Credentials(
     user="new-root", password="another-password", cluster_secret="another-cluster-secret"
 )

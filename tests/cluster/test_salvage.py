@@ -18,9 +18,7 @@ from tests.cluster.dev_cluster import DevCluster, run_cli
 from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.process import ROOT, Servers, until
 
-(COMMAND,) = re.findall(
-    r"```sh\nholdfast (.*) /data\n", (ROOT / "docs/operate/salvage.md").read_text()
-)
+(COMMAND,) = re.findall(r"\$ holdfast (.*) /data\n", (ROOT / "docs/operate/salvage.md").read_text())
 
 
 def salvage(node: Holdfast, code: int) -> str:

@@ -129,9 +129,15 @@ def test_runbook_sections_match_the_rules() -> None:
     assert (
         found.keys() == rules | CODES.keys() and rules.isdisjoint(CODES) and rules >= ADVISORY_RULES
     )
-    for name, text in found.items():
-        for part in ("**Check**", "**Remedy.**"):
-            assert part in text, f"{name}: {part}"
+
+
+def test_every_runbook_gives_the_meaning_the_risk_the_remedy_and_the_end() -> None:
+    parts = ["At risk.", "Check", "Remedy.", "It is over when"]
+    for name, text in headings().items():
+        meaning, *rest = re.split(rf"^\*\*({'|'.join(parts)})\*\*", text, flags=re.MULTILINE)
+        assert len(meaning.split()) >= 8, f"{name} does not begin with what it means"
+        assert rest[::2] == parts, name
+        assert all(each.strip() for each in rest[1::2]), name
 
 
 def test_the_code_raises_every_problem_and_no_unknown_one() -> None:
