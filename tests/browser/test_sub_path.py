@@ -220,7 +220,7 @@ def test_an_openid_user_logs_in_and_manages_a_key(site: Site, proxy: str, page: 
     expect(page.get_by_role("button", name=f"Disable {keys[0]}")).to_be_visible()
     check_access(page)
     page.get_by_role("button", name=f"Disable {keys[0]}").click()
-    expect(page.get_by_text("Disabled")).to_be_visible()
+    expect(page.get_by_text("Disabled", exact=True)).to_be_visible()
     with pytest.raises(s3.exceptions.ClientError, match="InvalidAccessKeyId"):
         s3.list_buckets()
     assert page.goto(f"{url}/users").status == 403

@@ -54,7 +54,7 @@ const askForChange = (title, fields, route, read) => formDialog(title, fields, "
 
 const ACTIONS = {
   addDrive(nodes) {
-    const node = h("label", { hidden: nodes.length === 1 }, "Node", h("select", { name: "node" }, nodes.map((id) => h("option", {}, id))));
+    const node = h("label", { hidden: document.querySelectorAll(".node").length === 1 }, "Node", h("select", { name: "node" }, nodes.map((id) => h("option", {}, id))));
     const path = textField("Path", "An empty directory on the new drive, such as /mnt/disk5. Mount the drive there first.", { name: "path", pattern: "/.*" });
     askForChange("Add drive", [node, path], "drives/add", (form) => ({ drives: [`${form.get("node")}:${form.get("path")}`] }));
   },

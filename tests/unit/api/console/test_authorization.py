@@ -374,6 +374,7 @@ async def test_each_route_authorizes_its_own_action(
     found = {f"{method} {path}": (method, path) for method, path in routes(console.app)}
     assert ACTIONS.keys() <= found.keys()
     silent = {f"{method} {path}" for method, path in OPEN} | {"POST /api/logout"}
+    silent.add("GET /manual/{page:path}")  # needs only a login
     for name in (*ACTIONS, *sorted(found.keys() - ACTIONS.keys() - silent - FOR_ROOT)):
         decisions.clear()
         answer = await client.request(**request_for(*found[name]))
