@@ -142,7 +142,7 @@ def _parse_days(text: str) -> int:
 
 def _build_rule_id(folder: Folder) -> str:
     rule_id = f"{RULE_ID}:{folder.prefix}" if folder.prefix else RULE_ID
-    # The node drops white space at the start of a rule's prefix, which would select another folder.
+    # Nodes before 0.4.0 drop white space around a rule's prefix, which would select another folder.
     if not rule_id.isprintable() or folder.prefix.startswith(" ") or len(rule_id) > _MAX_RULE_ID:
         raise ConfigError(
             f"a rule cannot name the folder {folder.prefix!r}: its name is too long, begins with a space or has "

@@ -234,8 +234,10 @@ def _parse_filter(
         raise malformed_xml_error("A Filter must have only one element; use And to combine several")
     if (several := found.find("{*}And")) is not None:
         found = several
+    # White space is part of keys and tags. Without it, the rule would delete other objects.
     tags = tuple(
-        (child_text(tag, "Key"), child_text(tag, "Value")) for tag in found.findall("{*}Tag")
+        (tag.findtext("{*}Key", ""), tag.findtext("{*}Value", ""))
+        for tag in found.findall("{*}Tag")
     )
     if len({name for name, _ in tags}) < len(tags):
         raise invalid_argument_error("Duplicate Tag Keys are not allowed.")
@@ -243,7 +245,7 @@ def _parse_filter(
         None if found.find(f"{{*}}{name}") is None else _parse_number(found, name, 1 << 62, least=0)
         for name in ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
     ]
-    return child_text(found, "Prefix"), tags, sizes[0], sizes[1]
+    return found.findtext("{*}Prefix", ""), tags, sizes[0], sizes[1]
 
 
 def _parse_expiration(element: Element) -> tuple[int | None, int | None, bool]:

@@ -56,6 +56,23 @@ def test_objects_expire_by_age_size_and_tags() -> None:
     run(scenario)
 
 
+def test_spaces_around_a_prefix_or_tag_select_other_objects() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        where = "<Filter><And><Prefix>log </Prefix><Tag><Key>a</Key><Value> b</Value></Tag></And></Filter>"
+        await bucket(world, rule("<Expiration><Days>1</Days></Expiration>", where))
+        for key, value in (("log 1", " b"), ("log 2", "b"), ("logbook", " b"), ("logs", "b")):
+            new = NewObjectMetadata(tags={"a": value})
+            await world.on(
+                1, lambda o, d, k=key, n=new: o.put("bucket", k, BytesBody(b""), n, deadline=d)
+            )
+        await midnight(world)
+        await midnight(world)
+        assert await work(world) == 1
+        assert await world.keys() == ["log 2", "logbook", "logs"]
+
+    run(scenario)
+
+
 def test_a_rule_without_days_keeps_only_the_newest_noncurrent_versions() -> None:
     async def scenario(world: InProcessCluster) -> None:
         keep = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
