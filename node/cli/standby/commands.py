@@ -140,7 +140,17 @@ def _follow(
         token = text_files.read_stdin() if token == "-" else token
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot read the token: {error}") from error
-    response = send_command(api, "POST", "/follow", {"token": token.strip(), "urls": urls or []})
+    try:
+        response = send_command(
+            api, "POST", "/follow", {"token": token.strip(), "urls": urls or []}
+        )
+    except RequestFailed as error:
+        if error.code != "ServiceUnavailable":
+            raise
+        # The usual advice, to wait, does not help with a wrong address or certificate of the primary.
+        raise RequestFailed(
+            f"{error.reason.removesuffix('.')} ({error.code})", error.status
+        ) from error
     print_line(decode_response(responses.Standby, response).summary)
     print_line(
         "It copies in the background. `holdfast standby --wait` returns when it has everything."

@@ -399,7 +399,9 @@ class ClusterBootstrap:
                 self.enrollment.approved.discard(member.id)
         probe = self.local[drive]
         if probe.kind is not DriveStartupState.OURS and not self.enrollment.is_waiting(probe):
-            raise ClientError(f"the drive cannot be accepted: {probe}")
+            hint = ". If you have just replaced it, try again in a few seconds"
+            is_empty = probe.kind is DriveStartupState.EMPTY
+            raise ClientError(f"the drive cannot be accepted: {probe}{hint * is_empty}")
         return probe
 
     async def accept_outdated_drive(self, path: str) -> bool:
