@@ -128,7 +128,7 @@ def test_commands_exist_with_their_options(path: Path) -> None:
         while hasattr(command, "commands") and rest and re.fullmatch(r"[a-z][a-z-]*", rest[0]):
             assert rest[0] in command.commands, f"{shown}: no command {rest[0]}"
             command = command.commands[rest.pop(0)]
-        known = {name for parameter in command.params for name in parameter.opts}
+        known = {"--help", *(name for parameter in command.params for name in parameter.opts)}
         options = [word for word in rest if word.startswith("--")]
         assert known.issuperset(options), f"{shown}: {options}"
         if options or hasattr(command, "commands"):

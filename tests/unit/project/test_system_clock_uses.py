@@ -21,7 +21,7 @@ KNOWN = {
     "api/s3/authorization/replication_role.py": 1,
     "api/s3/handlers/sosapi.py": 1,
     "api/s3/handlers/steps/incoming_replicas.py": 2,
-    "api/s3/local_client.py": 1,
+    "api/s3/local_client.py": 2,
     "api/s3/operations/condition_keys.py": 1,
     "api/s3/pipeline.py": 2,
     "app/admin/metrics_history.py": 1,

@@ -169,7 +169,7 @@ def test_every_error_class_survives_the_wire() -> None:
         made = (
             cls("NoSuchTagSet", "text")
             if cls in (errors.DriveFailed, errors.CodedError)
-            else cls("text")
+            else cls(("text",) if cls is errors.InvalidConfig else "text")
         )
         back = decode_error("peer:1", *encode_error(made))
         known = issubclass(cls, errors.Unavailable | errors.ClientError)
