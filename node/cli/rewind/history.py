@@ -32,6 +32,7 @@ class KeyHistory:
     current: Version
     earlier: Version | None  # the version at the moment, if one that old exists
     has_later_null: bool  # a null version replaces its predecessor without a trace
+    first_modified: datetime  # of the oldest version, if `earlier` is None
 
 
 def list_histories(session: BucketSession, prefix: str, moment: datetime) -> Iterator[KeyHistory]:
@@ -44,9 +45,9 @@ def _read_history(versions: Iterator[Version], moment: datetime) -> KeyHistory:
     current, has_later_null = next(versions), False
     for version in chain([current], versions):
         if version.modified <= moment:
-            return KeyHistory(current, version, has_later_null)
+            return KeyHistory(current, version, has_later_null, version.modified)
         has_later_null |= version.id == "null"
-    return KeyHistory(current, None, has_later_null)
+    return KeyHistory(current, None, has_later_null, version.modified)
 
 
 def _list_versions(session: BucketSession, prefix: str, moment: datetime) -> Iterator[Version]:

@@ -56,15 +56,18 @@ class Rewinder:
     def _check_selection(self) -> None:
         """Catches a mistyped prefix or year. The bucket's age cannot, because migrated versions are older."""
         where = self._session.bucket + (f" under {self._prefix!r}" if self._prefix else "")
-        problem = f"there are no versions in {where}"
+        oldest = None
         for history in list_histories(self._session, self._prefix, self._moment):
             if self._force or history.earlier is not None:
                 return
-            problem = (
-                f"no version in {where} is as old as {self._moment.isoformat()}: check the time, "
-                "or use --force to mark every key there as deleted"
-            )
-        raise RequestFailed(problem)
+            oldest = min(oldest or history.first_modified, history.first_modified)
+        if oldest is None:
+            raise RequestFailed(f"there are no versions in {where}")
+        raise RequestFailed(
+            f"no version in {where} is as old as {self._moment.isoformat()}. Nothing was changed. "
+            f"Choose a later time: the first upload was at {oldest:%Y-%m-%dT%H:%M:%S}.{oldest.microsecond // 1000:03}Z. "
+            "Only if you want to hide every object there, add --force"
+        )
 
     def _require_versioning(self) -> None:
         if self._session.get_setting("versioning").findtext("{*}Status") != "Enabled":

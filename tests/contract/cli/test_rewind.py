@@ -271,6 +271,15 @@ def test_a_mistyped_year_or_prefix_is_refused(bucket: Bucket) -> None:
     assert bucket.read_bodies() == {}
 
 
+def test_a_time_before_the_upload_is_refused_with_one_that_works(bucket: Bucket) -> None:
+    bucket.put("key", b"first")
+    mark_moment()
+    bucket.put("key", b"second")
+    advised = re.findall(r"\S+Z", bucket.rewind("1h", code=1))[-1]
+    bucket.rewind(advised)
+    assert bucket.read_bodies() == {"key": b"first"}
+
+
 def test_a_duration_is_a_time_ago_and_the_output_names_that_time(bucket: Bucket) -> None:
     bucket.put("key", b"new")
     output = bucket.rewind("1h", "--force")
