@@ -18,7 +18,13 @@ from node.api.s3.handlers.steps.events import queue_event_notification
 from node.api.s3.messages import codec
 from node.api.s3.messages import headers as wire
 from node.api.s3.types import Request
-from node.base.errors import CodedError, NoSuchKey, PreconditionFailed
+from node.base.errors import (
+    CodedError,
+    IsDeleteMarker,
+    NoSuchKey,
+    NoSuchVersion,
+    PreconditionFailed,
+)
 from node.base.model import cold_storage
 from node.base.model.conditions import identify_version
 from node.base.model.encryption import METHOD, SseMethod
@@ -26,7 +32,7 @@ from node.base.model.notifications import removal_event_name
 from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLocked
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.base.model.versions import NULL, SUSPENDED, VERSIONING
-from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
+from node.base.protocol.record import CLASS_HEADER, Record
 
 _COPY_OF = "copy-of"  # annotation of a copy: the digest of its source's name and version
 
@@ -94,12 +100,11 @@ async def copy_once(request: Request, source: Record, *, keeps_acl: bool) -> Non
     digest = hashlib.sha256(json.dumps(name).encode()).hexdigest()[:32]
     exists = CodedError("ObjectExists", "An object with the new name already exists.")
 
-    there = await store.find_version(request.bucket, request.key, "", deadline=request.deadline)
-    is_taken = there is not None and there.kind == RecordKind.OBJECT
-    if there is not None and is_taken and there.system.get(_COPY_OF) == digest:
+    there = await _find_object(request)
+    if there is not None and there.system.get(_COPY_OF) == digest:
         return
     await _protect_older_null_version(request, there, "new")
-    if is_taken and conditions:
+    if there is not None and conditions:
         raise exists
     if keeps_acl:
         given = self_copy.with_owner_and_acl(given, source)
@@ -153,15 +158,22 @@ async def delete_if_unchanged(request: Request, source: Record) -> None:
 
 async def _protect_older_null_version(request: Request, current: Record | None, which: str) -> None:
     """While versioning is suspended, a write or deletion destroys the null version, even if it is not current."""
-    store, bucket, deadline = request.store, request.bucket, request.deadline
-    if current is None or not current.version_id:
+    if current is not None and not current.version_id:
         return
-    if (await store.head_bucket(bucket, deadline=deadline)).settings.get(VERSIONING) != SUSPENDED:
-        return
-    older = await store.find_version(bucket, request.key, NULL, deadline=deadline)
-    if older is not None and older.kind == RecordKind.OBJECT:
+    info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
+    if info.settings.get(VERSIONING) == SUSPENDED and await _find_object(request, NULL) is not None:
         raise CodedError(
             "InvalidRequest",
             f"Versioning is suspended, so an older version (ID null) at the {which} name would be lost. "
             "Turn on versioning first.",
         )
+
+
+async def _find_object(request: Request, version: str = "") -> Record | None:
+    """Unlike `find_version`, this also sees what a migration has not copied yet."""
+    try:
+        return await request.store.head(
+            request.bucket, request.key, version=version, deadline=request.deadline
+        )
+    except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
+        return None
