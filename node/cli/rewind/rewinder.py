@@ -63,9 +63,10 @@ class Rewinder:
             oldest = min(oldest or history.first_modified, history.first_modified)
         if oldest is None:
             raise RequestFailed(f"there are no versions in {where}")
+        first = oldest.isoformat(timespec="milliseconds").replace("+00:00", "Z")
         raise RequestFailed(
             f"no version in {where} is as old as {self._moment.isoformat()}. Nothing was changed. "
-            f"Choose a later time: the first upload was at {oldest:%Y-%m-%dT%H:%M:%S}.{oldest.microsecond // 1000:03}Z. "
+            f"Choose a later time: the first upload was at {first}. "
             "Only if you want to hide every object there, add --force"
         )
 
