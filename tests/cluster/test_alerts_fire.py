@@ -146,6 +146,8 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
     }
     drive = f"{world.peer_name(2)}{world.drive_path(2, 3)}"
+    with world.client_network():  # the writes above may not have reached every drive yet
+        wait_for("healthy objects", lambda: not run_cli(settings, "heal", "--scan").returncode, 120)
     pages = ("troubleshooting", "repair", "lost-objects", "replace", "restart", "pools", "jobs")
     tasks = [
         documents.fenced_text(documents.read_document(f"docs/{name}.md"))
