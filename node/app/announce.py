@@ -24,6 +24,7 @@ from node.runtime.system.file_systems import group_by_disk, list_folders_in_memo
 
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.01, 1.0
 _CREATE_BUCKET_S = 20.0
+_HINT_AFTER_S = 10.0
 
 
 async def announce(launch: Launch, node: Node) -> None:
@@ -51,7 +52,7 @@ async def announce(launch: Launch, node: Node) -> None:
 
 async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console_url: str) -> None:
     settings = node.core.settings
-    await _wait_until_ready(node)
+    await wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
     views = node.require_engine().cluster.views
@@ -88,11 +89,18 @@ def _write_url_file(path: Path, text: str) -> None:
         path.chmod(0o644)  # it has no secret, and a health check may run as another user
 
 
-async def _wait_until_ready(node: Node) -> None:
+async def wait_until_ready(node: Node) -> None:
     """Waits without a limit, as the node does for its drives. The node logs what it is waiting for."""
     started = node.core.clock.monotonic()
+    needs_hint = is_text_format(node.core.settings.log_format, sys.stderr)
     while not node.health.check_write_ready()[0]:
         waited = node.core.clock.monotonic() - started
+        if needs_hint and waited > _HINT_AFTER_S:
+            needs_hint = False
+            _print(
+                "\nHoldfast is running, but does not accept writes yet. "
+                "To see why, run `holdfast status` in another terminal.\n\n"
+            )
         await node.core.clock.sleep(min(max(_FIRST_POLL_S, waited / 50), _LONGEST_POLL_S))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
@@ -123,8 +124,9 @@ def _create_bucket_key(api: AdminApi, bucket: str, wanted: dict[str, Any], as_js
     print_line(f"Created an access key that can {may} objects in {key.bucket} only.", err=True)
     if key.expires_s:
         print_line(f"It expires on {format_time(key.expires_s)}.", err=True)
-    print_line("Give these settings to your application:", err=True)
-    print_line(err=True)
+    if sys.stdout.isatty() == sys.stderr.isatty():  # otherwise they do not appear below it
+        print_line("Give these settings to your application:", err=True)
+        print_line(err=True)
     settings = {
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_ACCESS_KEY_ID": key.access_key,
@@ -207,6 +209,21 @@ def _list_all_keys(api: AdminApi, as_json: bool) -> None:
         print_line(
             "No access keys yet. Create one for an application with `holdfast key create --bucket BUCKET`."
         )
+
+
+def print_remaining_keys(api: AdminApi, bucket: str) -> None:
+    """Names the keys of a deleted bucket, if the caller may list them and the node is new enough."""
+    try:
+        found = [row for page in api.iter_pages("/keys") for row in get_response_list(page, "keys")]
+        keys = decode_response(list[responses.KeyOverview], found)
+    except RequestFailed:
+        return
+    if remaining := [key for key in keys if key.bucket == bucket and not key.expired]:
+        print_line(
+            "Its access keys remain, and would work for a new bucket of that name. To delete them, run:"
+        )
+        for key in remaining:
+            print_line(f"  holdfast key delete {shlex.quote(key.access_key)}")
 
 
 def _describe_access(key: responses.KeyOverview) -> str:

@@ -145,4 +145,5 @@ def _describe_failed_drive(name: str, drive: Drive, *, has_layout: bool) -> tupl
     summary += f" ({drive.problem})" if drive.problem else ""
     if drive.state in ("wrong", "foreign"):
         return summary, _MOUNT_CORRECT_DISK
-    return summary, _CHECK_DISK + (moved if drive.state == "offline" else "")
+    replace = "; if the disk has failed, replace it (docs/operate/replace.md)"
+    return summary, _CHECK_DISK + replace + (moved if drive.state == "offline" else "")
