@@ -13,6 +13,7 @@ from defusedxml.ElementTree import fromstring
 
 from node.base.errors import ConfigError
 from node.cli.arguments import parse_object_path
+from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
 
 FolderPath = Annotated[
@@ -51,6 +52,22 @@ def parse_folder(text: str) -> Folder:
             f"{text!r} has two slashes after the bucket. Write it like {bucket}/2026."
         )
     return Folder(bucket, prefix and prefix.removesuffix("/") + "/")
+
+
+def is_known_empty(client: BucketClient, folder: Folder) -> bool:
+    try:
+        return next(iter_versions(client, folder, page_size=1), None) is None
+    except RequestFailed:
+        return False  # changing a setting must work without the listing
+
+
+def reject_wildcard(client: BucketClient, folder: Folder) -> None:
+    """Policies write `photos/*` for everything, but here it names a folder. Raises ConfigError if there is none."""
+    if "*" in folder.prefix and is_known_empty(client, folder):
+        raise ConfigError(
+            f"there is no folder {folder}, and * is not a wildcard here. Nothing was changed. Name a folder, "
+            f"or only {folder.bucket} for the whole bucket."
+        )
 
 
 def iter_versions(client: BucketClient, folder: Folder, page_size: int = 1000) -> Iterator[Version]:

@@ -54,6 +54,13 @@ def show_bucket(
         "Quota": [format_quota(row) or "none"],
         "Copy elsewhere": [copy],
     }
+    if row.migrating:
+        sections["Migration"] = [
+            "not finished: objects may exist only at the source, so keep it",
+            "Contents counts only what is copied; see `holdfast migrate status`",
+        ]
+        if row.copy_gap == "no_rule":
+            sections["Copy elsewhere"] = ["no: new objects exist only in this store"]
     for title, lines in sections.items():
         for number, line in enumerate(lines):
             print_line(f"{'' if number else title:<16}{line}")

@@ -17,7 +17,7 @@ from node.base.model.lifecycle_rules import LifecycleRule, parse_rules
 from node.base.model.quantities import format_count, format_size
 from node.cli.admin_requests import AdminApi
 from node.cli.arguments import parse_bucket, parse_duration
-from node.cli.bucket_folders import Folder, FolderPath, iter_versions, parse_folder
+from node.cli.bucket_folders import Folder, FolderPath, iter_versions, parse_folder, reject_wildcard
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, table_to_xml
 from node.cli.terminal_output import print_line
@@ -95,6 +95,8 @@ def expire_old_versions(
     folder, days = parse_folder(path), _parse_days(old_versions)
     rule_id, client = _build_rule_id(folder), BucketClient(api.config)
     is_versioned = fetch_versioning(client, folder.bucket) == "Enabled"
+    if days:
+        reject_wildcard(client, folder)
     if days and not yes:
         # Only a rule that deletes sooner than the present one needs confirmation.
         own = (each for each in fetch_rules(client, folder.bucket) if each.rule_id == rule_id)

@@ -13,6 +13,7 @@ from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
 from node.base.model.quantities import format_count, format_size
 from node.cli import responses
+from node.cli.access_keys import print_remaining_keys
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -129,6 +130,7 @@ def _delete_bucket(
             _require_confirmation(bucket)
         _delete_bucket_with_contents(client, bucket)
     print_line(f"Deleted the bucket {bucket}.")
+    print_remaining_keys(api, bucket)
 
 
 def _require_confirmation(bucket: str) -> None:

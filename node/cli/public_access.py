@@ -13,7 +13,14 @@ from defusedxml.ElementTree import fromstring
 
 from node.base.errors import ConfigError
 from node.cli.admin_requests import AdminApi
-from node.cli.bucket_folders import Folder, FolderPath, iter_versions, parse_folder
+from node.cli.bucket_folders import (
+    Folder,
+    FolderPath,
+    is_known_empty,
+    iter_versions,
+    parse_folder,
+    reject_wildcard,
+)
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
 from node.cli.public_policy import DOWNLOAD, LIST, LOCATE, PublicPolicy, Statement
@@ -52,6 +59,7 @@ def make_public(
             f"{path} is an object, not a folder. To share it, use `holdfast share {shlex.quote(path)}`. "
             "If you mean a folder of that name, add a slash."
         )
+    reject_wildcard(client, folder)
     before = policy.encode()
     policy.publish(folder.prefix, listing=listing)
     is_changed = policy.encode() != before
@@ -69,6 +77,8 @@ def make_public(
     base = api.config.public_s3
     print_line(f"URL: {base}{build_object_path(folder.bucket, folder.prefix)}OBJECT")
     print_line(f"To undo this, run `holdfast bucket private {folder.argument}`.")
+    if folder.prefix and is_known_empty(client, folder):
+        print_line(f"Note: {folder} has no objects yet. If it should, check its name.", err=True)
     if any(each.get("Effect") == "Deny" for each in policy.statements):
         print_line("Note: the Deny statements of the bucket policy still apply.", err=True)
     warn_if_local(base)
@@ -86,6 +96,8 @@ def make_private(api: AdminApi, path: FolderPath) -> None:
     if removed:
         _save_policy(client, policy)
         policy = fetch_policy(client, folder.bucket)
+    else:
+        reject_wildcard(client, folder)
     blocks = fetch_blocks(client, folder.bucket)
     reasons = [
         *_explain_statements(policy, folder, blocks),
@@ -93,6 +105,7 @@ def make_private(api: AdminApi, path: FolderPath) -> None:
     ]
     if not reasons:
         print_line(f"{folder} is {'now' if removed else 'already'} private: access needs a key.")
+        _print_what_stays_public(policy, blocks)
         return
     for prefix in sorted({grant.prefix for grant in removed}):
         print_line(f"Removed the statements that published {Folder(folder.bucket, prefix)}.")
@@ -153,6 +166,17 @@ def _list_exposing(policy: PublicPolicy, prefix: str, blocks: set[str]) -> list[
     if "RestrictPublicBuckets" in blocks and policy.is_public():
         return []
     return list(policy.iter_exposing(prefix))
+
+
+def _print_what_stays_public(policy: PublicPolicy, blocks: set[str]) -> None:
+    """A mistyped folder is private already, which must not hide that the intended one is not."""
+    grants = [policy.read_grants(each) for each in _list_exposing(policy, "", blocks)]
+    prefixes = {grant.prefix for each in grants for grant in each if grant.action != LOCATE}
+    names = [str(Folder(policy.bucket, prefix)) for prefix in sorted(prefixes)]
+    if not all(grants):
+        names.append("what a custom statement of the bucket policy allows")
+    if names:
+        print_line(f"Still public in this bucket: {', '.join(names)}")
 
 
 def _explain_statements(policy: PublicPolicy, folder: Folder, blocks: set[str]) -> Iterator[str]:

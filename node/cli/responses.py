@@ -73,6 +73,7 @@ class Bucket(Struct, frozen=True, kw_only=True):
     quota_objects: int = 0
     public: bool | None = None
     copy_gap: str = ""
+    migrating: bool = False
 
 
 class BucketCopies(Struct, frozen=True, kw_only=True):

@@ -11,12 +11,13 @@ import typer
 
 from iam.signer import presign
 from node.base.errors import ConfigError
+from node.base.model.names import quote_key_for_link
 from node.cli.access_keys import format_time
 from node.cli.admin_requests import AdminApi
 from node.cli.arguments import duration_option, parse_object_path
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
-from node.cli.public_urls import build_object_path, warn_if_local
+from node.cli.public_urls import warn_if_local
 from node.cli.terminal_output import print_line
 
 _DEFAULT_PORTS = {"http": ":80", "https": ":443"}
@@ -52,10 +53,12 @@ def share_object(
     # The signature covers the host as a browser sends it.
     host = base.netloc.lower().removesuffix(_DEFAULT_PORTS[base.scheme])
     target = presign(
-        "GET", host, base.path + build_object_path(bucket, key), (), config.user, config.password.value,
+        "GET", host, f"{base.path}/{bucket}/{quote_key_for_link(key)}", (), config.user, config.password.value,
         config.region, now_s, expires,
     )  # fmt: skip
     print_line(f"{base.scheme}://{host}{target}")
     until = format_time(now_s + expires)
     print_line(f"Anyone who has this link can download the object until {until}.", err=True)
+    if key in (".", ".."):
+        print_line("Note: browsers cannot open a link to this name. Rename the object.", err=True)
     warn_if_local(config.public_s3)

@@ -17,6 +17,18 @@ from node.cli.status_output import describe_passed_check, list_actions, print_st
 from node.cli.terminal_output import make_plain_console, print_line
 
 
+def _fetch_migrations(
+    api: AdminApi, status: responses.ClusterStatus
+) -> tuple[responses.Migration, ...]:
+    """They are read from the drives, which the status of a failing store must not wait for."""
+    if not status.write_ready:
+        return ()
+    try:
+        return api.fetch(responses.Migrations, "GET", "/migrations").migrations
+    except RequestFailed:
+        return ()  # the caller may not see them
+
+
 def show_status(
     api: AdminApi,
     as_json: AsJson = False,
@@ -45,5 +57,5 @@ def show_status(
         for line in list_actions(status) or [describe_passed_check(status)]:
             print_line(line)
     elif not as_json:
-        print_status(status, make_plain_console())
+        print_status(status, make_plain_console(), _fetch_migrations(api, status))
     raise typer.Exit(0 if status.write_ready and not (check and status.actions) else 1)

@@ -14,9 +14,13 @@ from node.cli.terminal_output import Console
 _Row = tuple[str, str]  # a label and its text
 
 
-def print_status(status: responses.ClusterStatus, console: Console) -> None:
+def print_status(
+    status: responses.ClusterStatus,
+    console: Console,
+    migrations: Iterable[responses.Migration] = (),
+) -> None:
     """Prints a response of GET /admin/v1/cluster."""
-    _print_rows(_list_answers(status), console)
+    _print_rows([*_list_answers(status), *_describe_migrations(migrations)], console)
     _print_problems(status, console)
     console.print()
     is_single = is_single_node(status.nodes)
@@ -50,6 +54,18 @@ def _list_answers(status: responses.ClusterStatus) -> Iterator[_Row]:
     if link := status.standby:
         lag = "" if link.lag_s is None else f" The lag is {format_duration(link.lag_s)}."
         yield "Standby", f"{link.summary}{lag}"
+
+
+def _describe_migrations(migrations: Iterable[responses.Migration]) -> Iterator[_Row]:
+    unfinished = [each for each in migrations if not each.recheck and each.state != "ending"]
+    if unfinished:
+        paused = sum(each.state == "paused" for each in unfinished)
+        buckets = format_count(len(unfinished), "bucket") + f" ({paused} paused)" * bool(paused)
+        yield (
+            "Migration",
+            f"Not finished for {buckets}. Keep the source: objects may exist only there. "
+            "See `holdfast migrate status`.",
+        )
 
 
 def _describe_state(status: responses.ClusterStatus) -> str:

@@ -7,6 +7,7 @@ import random
 from itertools import count
 from urllib.parse import quote
 
+import httpx
 import pytest
 from botocore.exceptions import ClientError
 
@@ -145,6 +146,13 @@ def test_a_leaked_key_reaches_nothing_else_and_destroys_no_version(node, has_acl
     batch = s3.delete_objects(**here, Delete={"Objects": [{"Key": "a", "VersionId": version}]})
     assert [each["Code"] for each in batch["Errors"]] == ["AccessDenied"]
     assert not is_downloadable(node, bucket, "a")
+
+
+def test_deleting_a_bucket_names_its_keys(node, bucket):
+    node.s3.create_bucket(Bucket=f"{bucket}-more")
+    (key, _), _ = create_key(node, bucket), create_key(node, f"{bucket}-more")
+    lines = node.command("bucket", "delete", bucket).splitlines()
+    assert lines[2:] == [f"  holdfast key delete {key['access_key']}"]
 
 
 def test_a_read_only_key_changes_nothing(node, bucket):
@@ -309,6 +317,17 @@ def test_exactly_the_named_folder_becomes_public(node, bucket):
     assert "holdfast share" in node.command("bucket", "public", f"{bucket}/pub", code=2)
 
 
+def test_a_mistyped_folder_does_not_pass_for_the_intended_one(node, bucket):
+    node.s3.put_object(Bucket=bucket, Key="pub/a", Body=b"")
+    assert "no objects" not in node.command("bucket", "public", f"{bucket}/pub")
+    for words in (["public"], ["private"], ["expire", "--old-versions", "1d"]):
+        assert "not a wildcard" in node.command("bucket", *words, f"{bucket}/*", code=2)
+    left = f"Still public in this bucket: {bucket}/pub/"
+    assert left in node.command("bucket", "private", f"{bucket}/Pub")
+    assert "no objects yet" in node.command("bucket", "public", f"{bucket}/nope")
+    assert "Still public" not in node.command("bucket", "private", bucket)
+
+
 def test_publishing_keeps_other_statements_and_allows_only_downloads(node, bucket):
     node.s3.put_object(Bucket=bucket, Key="pub/a", Body=b"")
     other = allow("s3:DeleteObject", f"arn:aws:s3:::{bucket}/*", Principal="*", Effect="Deny")
@@ -331,6 +350,7 @@ def test_an_old_policy_version_keeps_its_meaning(node, bucket):
     literal = allow("s3:GetObject", f"arn:aws:s3:::{bucket}/${{*}}/*", Principal="*", Effect="Deny")
     policy = to_policy(literal, version="2008-10-17")
     node.s3.put_bucket_policy(Bucket=bucket, Policy=policy)
+    node.s3.put_object(Bucket=bucket, Key="*/a", Body=b"")
     node.command("bucket", "public", f"{bucket}/*", code=1)
     assert node.s3.get_bucket_policy(Bucket=bucket)["Policy"] == policy
 
@@ -390,3 +410,10 @@ def test_a_link_downloads_one_object(node, bucket):
     node.command("share", f"{bucket}/{key}", "--expires", "8d", code=2)
     node.command("share", f"{bucket}/missing", code=1)
     node.command("share", bucket, code=2)
+
+
+@pytest.mark.parametrize("key", ["../other/a", "a/./b", "a/.."])
+def test_a_link_has_no_segment_that_a_browser_resolves(node, bucket, key):
+    node.s3.put_object(Bucket=bucket, Key=key, Body=b"cat")
+    link = run_as(node, ROOT_SETTINGS.values(), "share", f"{bucket}/{key}").stdout.strip()
+    assert httpx.get(link, trust_env=False).content == b"cat"

@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
+from tests.interop.source_data import set_versioning
 from tests.servers.holdfast import PASSWORD, USER, Holdfast
 from tests.servers.minio import Minio
 from tests.servers.process import Servers, until
@@ -21,8 +22,13 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")
-def node(servers: Servers) -> Holdfast:
-    vault, minio = Vault(servers), Minio(servers)
+def minio(servers: Servers) -> Minio:
+    return Minio(servers)
+
+
+@pytest.fixture(scope="module")
+def node(servers: Servers, minio: Minio) -> Holdfast:
+    vault = Vault(servers)
     vault("transit/keys/photos")
     minio.s3.create_bucket(Bucket="archive")
     return Holdfast(
@@ -137,3 +143,37 @@ def test_invalid_metadata_is_refused(node: Holdfast, edit: dict[str, Any]) -> No
     with session(node) as console:
         assert console.post("/buckets/invalid/rewrite?key=a", json=edit).status_code == 400
     assert node.s3.head_object(Bucket="invalid", Key="a")["Metadata"] == {"a": "0"}
+
+
+def test_a_link_survives_the_browsers_normalization(node: Holdfast) -> None:
+    node.s3.create_bucket(Bucket="dots")
+    node.s3.put_object(Bucket="dots", Key="../a", Body=b"cat")
+    with session(node) as client:
+        link = client.post("/buckets/dots/links", json={"key": "../a"}).json()["url"]
+    assert httpx.get(link, trust_env=False).content == b"cat"
+
+
+def test_objects_that_a_migration_has_not_copied_are_protected(
+    node: Holdfast, minio: Minio
+) -> None:
+    minio.s3.create_bucket(Bucket="uncopied")
+    minio.s3.put_object(Bucket="uncopied", Key="a", Body=b"oldest")
+    set_versioning(minio.s3, "uncopied")
+    for key in "abc":
+        minio.s3.put_object(Bucket="uncopied", Key=key, Body=key.encode())
+    set_versioning(minio.s3, "uncopied", "Suspended")
+    node.command("migrate", "start", "backup", "uncopied", "--paused")
+    assert "Not finished for 1 bucket (1 paused)" in node.command("status")
+    assert "only at the source" in node.command("bucket", "show", "uncopied")
+    with session(node) as client:
+        assert "Keep the source" in client.get(f"{node.console}/buckets/uncopied/summary").text
+        for old, new, reason in [
+            ("a", "d", "ID null"),
+            ("b", "a", "ID null"),
+            ("b", "c", "exists"),
+        ]:
+            order = {"bucket": "uncopied", "key": new, "move": True}
+            answer = client.post("/buckets/uncopied/copy", params={"key": old}, json=order)
+            assert reason in answer.text
+    oldest = node.s3.get_object(Bucket="uncopied", Key="a", VersionId="null")
+    assert oldest["Body"].read() == b"oldest"

@@ -420,6 +420,7 @@ def test_an_administrator_finds_and_disables_a_person(world: World) -> None:
     holder = store.client(key, "sts").get_caller_identity()["UserId"]
     users = json.loads(world.node.command("user", "list", "--json"))["users"]
     assert [each["name"] for each in users if each["person"] == "ida@example.com"] == [holder]
+    assert f"{holder} (OpenID: ida@example.com)" in world.node.command("user", "list")
     assert key[0] not in world.node.command("config", "export", "--with-keys")
     store.change_user("disable", holder)
     assert (store.rights(key), store.rights(session), store.assume(token)) == (set(), set(), None)

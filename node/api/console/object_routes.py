@@ -213,7 +213,7 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             edit,
             version=wanted.version,
             accept_standard_class=wanted.accept_standard_class,
-            deadline=clock.monotonic() + limits.OPEN_TIMEOUT_S,
+            deadline=get_request_deadline(request),
         )
 
     @router.post("/buckets/{bucket}/copy", status_code=204)

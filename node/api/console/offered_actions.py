@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from typing import Annotated
@@ -56,10 +56,11 @@ async def find_offered(
     key: str = "",
     *,
     below: bool = False,
+    except_buckets: Collection[str] = (),
 ) -> set[str]:
     """Returns those of `operations` to offer for an object, or with `below` for the folder `key`.
 
-    The bucket "" stands for any bucket, as far as the user's own policies tell.
+    The bucket "" stands for any bucket but `except_buckets`, as far as the user's own policies tell.
     """
     rows = {name: _OPERATIONS[name] for name in operations}
     if is_standby(services):
@@ -83,7 +84,9 @@ async def find_offered(
         if len(names) > _MAX_EXAMPLES:
             return True
         for name in sorted(names):
-            if await might_allow(request.scope, caller, row, *name):
+            if name[0] not in except_buckets and await might_allow(
+                request.scope, caller, row, *name
+            ):
                 return True
         return False
 

@@ -18,6 +18,7 @@ from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console.object_routes import Key
 from node.api.console.object_transfer import format_content_disposition
 from node.base.errors import CodedError
+from node.base.model.names import quote_key_for_link
 
 MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
 
@@ -118,7 +119,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
         path = presign(
             wanted.method,
             s3.netloc,
-            f"/{bucket}/{quote(wanted.key, safe='/~')}",
+            f"/{bucket}/{quote_key_for_link(wanted.key)}",
             query,
             access_key,
             secret,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from sys import getsizeof
+from urllib.parse import quote
 
 from iam.sized_cache import sized_cache
 from node.base import limits
@@ -58,3 +59,8 @@ def check_object_key(key: str) -> None:
             Size=str(size),
             MaxSizeAllowed=str(limits.MAX_KEY_BYTES),
         )
+
+
+def quote_key_for_link(key: str) -> str:
+    """Browsers resolve the segments "." and ".." of a path, unless the slashes around them are encoded."""
+    return quote(key, safe="/" if {".", ".."}.isdisjoint(key.split("/")) else "")

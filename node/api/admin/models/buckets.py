@@ -11,7 +11,7 @@ class Bucket(ApiModel):
     """A bucket with its usage and quota. Unknown values are None, and a quota of 0 means no limit.
 
     Usage, owner and quota are omitted for callers who may not list the bucket. `copy_gap` is the `gap` of
-    `BucketCopies`.
+    `BucketCopies`. While `migrating`, the usage omits the objects that are still only at the source.
     """
 
     name: str
@@ -25,6 +25,7 @@ class Bucket(ApiModel):
     quota_objects: int = 0
     public: bool | None = None
     copy_gap: str = ""
+    migrating: bool = False
 
 
 class BucketList(ApiModel):

@@ -15,7 +15,7 @@ from node.base import limits
 from node.base.errors import HoldfastError
 from node.base.model.archives import require_small_archive
 from node.base.model.bucket_import import ImportOptions
-from node.base.model.buckets import BucketInfo, BucketUsage, Quota
+from node.base.model.buckets import MIGRATION, BucketInfo, BucketUsage, Quota
 from node.base.model.copy_coverage import OtherStores, find_copy_gap
 from node.base.model.names import check_bucket_name
 from node.services.buckets.quota import get_quota, set_quota
@@ -80,6 +80,7 @@ async def describe_bucket(
         quota_objects=quota.objects,
         public=public,
         copy_gap=find_copy_gap(info.settings, others) or "",
+        migrating=MIGRATION in info.settings,
     )
 
 

@@ -20,6 +20,7 @@ from node.api.console.offered_actions import find_offered, is_standby
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
 from node.base import limits
 from node.base.errors import HoldfastError
+from node.base.model.buckets import MIGRATION
 from node.base.model.copy_coverage import find_copy_gap
 from node.base.model.replication import REPLICATION
 
@@ -107,6 +108,10 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             return RedirectResponse(f"/buckets/{quote(name, safe='')}", status_code=303)
         found = await list_visible_buckets(request, services, requester, after)
         may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
+        existing = {each.name for each in found.buckets}
+        creating = await find_offered(
+            request, services, requester, ["CreateBucket"], "", except_buckets=existing
+        )
         return pages.render(
             request,
             "buckets.html",
@@ -114,7 +119,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             buckets=found.buckets,
             next_after=found.next_after,
             may_limit=may_limit,
-            may_create=bool(await find_offered(request, services, requester, ["CreateBucket"], "")),
+            may_create=bool(creating),
         )
 
     @router.page_route("/buckets/{bucket}")
@@ -143,7 +148,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         """Renders the summary. Its script reads each setting with a separately authorized S3 operation."""
         requester = await access.authenticate(request)
         deadline = get_request_deadline(request)
-        status, copy_gap, replication = 200, None, None
+        status, copy_gap, replication, is_migrating = 200, None, None, False
         try:
             info = await services.data.head_bucket(
                 request.scope, requester.caller, bucket, deadline=deadline
@@ -154,6 +159,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             status = 403  # a user who may not list the whole bucket may still read some settings
         else:
             copy_gap = find_copy_gap(info.settings, services.describe_other_stores())
+            is_migrating = MIGRATION in info.settings
             may_read = access.is_allowed(request, requester, "admin:GetReplication")
             if REPLICATION in info.settings and may_read:
                 replication = await _fetch_replication_status(services, bucket, deadline)
@@ -164,6 +170,7 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             requester,
             **await describe_actions(request, requester, bucket, _OF_SETTINGS),
             copy_gap=copy_gap,
+            is_migrating=is_migrating,
             replication=replication,
             website_domain=services.settings.website_domain or "",
             cors_origins=s3.cors_origins if s3.minio_compatible else (),

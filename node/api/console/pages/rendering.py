@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, urlencode
@@ -172,10 +172,17 @@ class PageRenderer:
             "menu": self._build_menu(request, requester) if requester else (),
             "standby": self.services.view.standby_status() if requester else None,
             "read_only": requester is not None and is_standby(self.services),
+            "may_replicate": partial(self._may_replicate, request, requester),
         }
         html = self._templates.get_template(name).render(shown | values)
         policy = build_csp_header(s3_url)
         return HTMLResponse(html, headers={"content-security-policy": policy})
+
+    def _may_replicate(self, request: Request, requester: Requester) -> bool:
+        """Returns whether to suggest `holdfast replication add` for buckets in general."""
+        return not is_standby(self.services) and self.services.authorizer.is_allowed(
+            request.scope, requester.caller, "s3:PutReplicationConfiguration", "arn:aws:s3:::*"
+        )
 
     def _build_menu(
         self, request: Request, requester: Requester

@@ -1,7 +1,7 @@
 // Says on the Health page which buckets have no copy elsewhere. They are read once a minute, and only until some are found.
 import { consoleUrl } from "./base.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
+import { count, plural } from "./format.js";
 import { call } from "./http.js";
 
 const NAMES_SHOWN = 5;
@@ -23,12 +23,25 @@ function describe({ names, isAll }) {
   const links = shown.map((name, at) => [at > 0 && ", ", h("a", { href: consoleUrl(`/buckets/${encodeURIComponent(name)}/summary`) }, name)]);
   const number = `${isAll ? "" : "At least "}${count(names.length)} ${names.length === 1 ? "bucket has" : "buckets have"}`;
   const command = `holdfast replication add ${names.length === 1 ? names[0] : "BUCKET..."} --to TARGET`;
-  return [h("b", {}, `${number} no complete copy elsewhere: `), links, names.length > shown.length && " and others", ". Only a copy elsewhere survives fire, theft or the loss of the whole store. To make one, run ", h("code", {}, command), "."];
+  const advice = "mayReplicate" in document.getElementById("copies").dataset && [" To make one, run ", h("code", {}, command), "."];
+  return [h("b", {}, `${number} no complete copy elsewhere: `), links, names.length > shown.length && " and others", ". Only a copy elsewhere survives fire, theft or the loss of the whole store.", advice];
+}
+
+/** Until its migration is finished, a bucket also depends on the source. */
+async function describeMigrations() {
+  if (!("migrations" in document.getElementById("copies").dataset)) return [];
+  const { migrations } = await call("GET", "/admin/v1/migrations");
+  const unfinished = migrations.filter((each) => !each.recheck && each.state !== "ending");
+  if (!unfinished.length) return [];
+  const link = h("a", { href: consoleUrl("/migrations") }, "See the progress");
+  return [h("p", { class: "copy-note" }, h("b", {}, `The migration of ${plural(unfinished.length, "bucket")} is not finished.`), " Keep the source: objects may exist only there. ", link, ".")];
 }
 
 async function check() {
-  const show = (kind, ...content) => document.getElementById("copies").replaceChildren(h("p", { class: kind }, content));
+  let migrations = [];
+  const show = (kind, ...content) => document.getElementById("copies").replaceChildren(...migrations, h("p", { class: kind }, content));
   try {
+    migrations = await describeMigrations();
     const found = await findBucketsWithoutCopy();
     if (found.names.length) show("copy-note", describe(found));
     else if (!found.hasBuckets) show("", "There are no buckets yet. ", h("a", { href: consoleUrl("/buckets") }, "Go to the buckets"), ".");

@@ -10,7 +10,7 @@ import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from 
 import { moveOrCopy, rename } from "./moving.js";
 import { offered, readOnly } from "./offered.js";
 import { describeLoss, predictLoss } from "./permanence.js";
-import { address, all, api, ifSet, LONG_MS, one, s3, x } from "./s3.js";
+import { address, all, api, copyTimeout, ifSet, one, s3, x } from "./s3.js";
 import { share } from "./sharing.js";
 import { decodeText } from "./text.js";
 import { versionsOfKey } from "./versions.js";
@@ -174,8 +174,8 @@ function saveForm(object, operations, done, work, ...fields) {
 }
 
 /** Writes the object again with `changes`; the node keeps all its other properties. Returns false if the user cancels. */
-async function rewrite({ bucket, key }, changes) {
-  const send = (body) => call("POST", address(`${api(bucket)}/rewrite`, { key }), body, { timeout: LONG_MS });
+async function rewrite({ bucket, key }, size, changes) {
+  const send = (body) => call("POST", address(`${api(bucket)}/rewrite`, { key }), body, { timeout: copyTimeout(size) });
   try {
     return await send(changes);
   } catch (error) {
@@ -207,7 +207,7 @@ function metadata(object, head) {
     const wanted = edited.read() ?? stored;
     if (wanted === stored && typedType() === null) return unchanged();
     if (!(await confirmCopyRetention(head)) || !(await confirmMetadataCopy(object))) return false;
-    return rewrite(object, {
+    return rewrite(object, Number(head["content-length"]), {
       content_type: typedType(),
       metadata: Object.fromEntries([...wanted].filter(([name, value]) => stored.get(name) !== value)),
       removed_metadata: [...stored.keys()].filter((name) => !wanted.has(name)),
@@ -306,7 +306,7 @@ async function confirmRestore({ bucket, key }, version) {
 function versionRow(object, { version, latest, gone, size, modified }) {
   const { bucket, key, may } = object;
   const moment = local(modified);
-  const restored = async () => (gone ? undelete(bucket, key, version) : (await confirmRestore(object, version)) && rewrite(object, { version }));
+  const restored = async () => (gone ? undelete(bucket, key, version) : (await confirmRestore(object, version)) && rewrite(object, size, { version }));
   const drop = async () => {
     const text = `The version of ${moment} will be permanently deleted. This cannot be undone.`;
     return (await confirmAction({ title: "Permanently delete this version?", text, action: "Delete permanently" })) && call("DELETE", address(`${api(bucket)}/object`, { key, version }));

@@ -6,13 +6,12 @@ import { call, ApiError } from "./http.js";
 import { confirmAction, dialog, formDialog } from "./messages.js";
 import { askToOverwrite } from "./overwriting.js";
 import { versioningStatus } from "./permanence.js";
-import { address, api, LONG_MS } from "./s3.js";
+import { address, api, copyTimeout } from "./s3.js";
 import { listPage } from "./searching.js";
 
 const CONCURRENCY = 4;
 const FAILURES_SHOWN = 100;
 const MAX_CONFLICTS = 1000; // that one question covers
-const SLOWEST_BYTES_PER_MS = 1000;
 const MAX_RETRIED_BYTES = 2 ** 30; // a larger copy may still be running when a proxy gives up
 const WORDS = { Rename: ["Renaming", "Renamed"], Move: ["Moving", "Moved"], Copy: ["Copying", "Copied"] };
 
@@ -73,7 +72,7 @@ class Transfer {
     // Otherwise it could replace an object that is still to be moved, or be moved a second time.
     if (this.target === this.bucket && this.entries.some((each) => contains(each, to))) return this.#fail(key, "Its new name is among the selected objects. Choose another destination.");
     const body = { bucket: this.target, key: to, move: this.move, overwrite, accept_public: this.#acceptsPublic };
-    const timeout = LONG_MS + Math.round(size / SLOWEST_BYTES_PER_MS);
+    const timeout = copyTimeout(size);
     const send = () => call("POST", address(`${api(this.bucket)}/copy`, { key }), body, { timeout });
     try {
       await (size > MAX_RETRIED_BYTES ? send() : withRetries(send));

@@ -2,6 +2,8 @@
 import { call } from "./http.js";
 
 export const LONG_MS = 600_000; // for copies and multipart completions, which scale with object size
+const SLOWEST_BYTES_PER_MS = 1000;
+export const copyTimeout = (size) => LONG_MS + Math.round(size / SLOWEST_BYTES_PER_MS);
 
 export const api = (bucket) => `/api/buckets/${encodeURIComponent(bucket)}`;
 

@@ -174,3 +174,25 @@ async def test_a_move_needs_each_permission_before_it_writes(
     ann = await user(console, "ann", allow("s3:*"), allow(denied, Effect="Deny"))
     assert (await move(ann), await list_keys(root)) == ("AccessDenied", ["a"])
     assert await move(await user(console, "bob", allow("s3:*Object*"))) == ""
+
+
+@pytest.mark.parametrize(
+    ("route", "body"), [("copy", {"bucket": "photos", "key": "b"}), ("rewrite", {})]
+)
+async def test_a_copy_may_take_an_hour(
+    console: Console,
+    root: httpx.AsyncClient,
+    monkeypatch: pytest.MonkeyPatch,
+    route: str,
+    body: dict[str, str],
+) -> None:
+    """A primary confirms its role after the copy, within the same deadline."""
+    copy, left_s = console.store.copy, []
+
+    async def record_time_left(*args: Any, **more: Any) -> Record:
+        left_s.append(more["deadline"] - console.clock.monotonic())
+        return await copy(*args, **more)
+
+    monkeypatch.setattr(console.store, "copy", record_time_left)
+    assert (await root.post(f"{PHOTOS}/{route}", params={"key": "a"}, json=body)).is_success
+    assert left_s[0] > 3600

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from iam import directory as directories
+from iam.bucket_keys import BucketAccess
 from node.api.admin import models
 from node.api.console.layout_advice import list_buttons, refer_to_buttons
 from node.base.model.single_node import SINGLE_NODE
@@ -163,3 +164,12 @@ def test_advice_names_only_the_buttons_that_do_the_same_and_are_shown() -> None:
         "choose “Set erasure code 4+2”, “Add drive” or `holdfast node remove a --force`"
     )
     assert refer_to_buttons(text, list_buttons(lambda action: False)) == text
+
+
+async def test_creating_a_bucket_is_offered_only_if_an_allowed_name_is_free() -> None:
+    console = Console()
+    statements = BucketAccess("photos", read_only=False).build_policy()["Statement"]
+    app = await user(console, "app", *statements)
+    assert "Create bucket" in (await app.get("/buckets")).text
+    await (await console.logged_in()).post("/api/buckets", json={"name": "photos"})
+    assert "Create bucket" not in (await app.get("/buckets")).text

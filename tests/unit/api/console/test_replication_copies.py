@@ -10,9 +10,11 @@ from node.api.admin import models
 from node.base.model.copy_coverage import OtherStores, find_copy_gap, find_own_targets
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.replication import REPLICATION
+from node.base.model.standby import Role
 from node.services.backup.contents import Backup, BucketRecord
 from node.services.backup.plan import describe_buckets_without_copy
 from tests.fakes.console_server import Console
+from tests.fakes.standby_status import make_status
 from tests.unit.api.console.users import allow, user
 
 KMS = (
@@ -110,6 +112,20 @@ async def test_the_lists_mark_the_buckets_without_a_copy(console):
     for name, is_advised in {"bare": True, "copied": False, "loop": True}.items():
         page = await root.get(f"/buckets/{name}/summary")
         assert (f"replication add {name} --to" in page.text) == is_advised
+
+
+async def test_only_those_who_can_add_replication_are_advised_to(console):
+    async def list_advising(client):
+        paths = ("/buckets", "/buckets/bare/summary", "/cluster")
+        pages = [(await client.get(path)).raise_for_status().text for path in paths]
+        return ["replication add" in page or "data-may-replicate" in page for page in pages]
+
+    reads = allow(["s3:List*", "admin:Get*"])
+    owner = await user(console, "owner", reads, allow("s3:*", "arn:aws:s3:::*"))
+    assert await list_advising(owner) == [True] * 3
+    assert await list_advising(await user(console, "viewer", reads)) == [False] * 3
+    console.view.link = make_status(Role.STANDBY)
+    assert await list_advising(owner) == [False] * 3
 
 
 @pytest.mark.parametrize(
