@@ -20,8 +20,10 @@ def warn_if_local(url: str) -> None:
     except ValueError:
         is_local = host == "localhost"
     if is_local:
+        # With HTTPS, this is the fallback for a certificate that has only wildcard names.
+        condition = ", and only if the certificate names it" * url.startswith("https:")
         print_line(
-            f"Note: {host} works only on this machine. For other machines, set HOLDFAST_S3_URL to the "
+            f"Note: {host} works only on this machine{condition}. For other machines, set HOLDFAST_S3_URL to the "
             "address at which they reach Holdfast.",
             err=True,
         )

@@ -34,7 +34,7 @@ def share_object(
 ) -> None:
     """Print a link with which anyone can download one object for a limited time.
 
-    The link is signed with your access key, and stops working early if that key is deleted or its secret key changes.
+    The link is signed with your access key, and stops working early if that key expires, is deleted or is changed.
     """
     bucket, key = parse_object_path(path)
     if not key or key.endswith("/"):
@@ -59,6 +59,8 @@ def share_object(
     print_line(f"{base.scheme}://{host}{target}")
     until = format_time(now_s + expires)
     print_line(f"Anyone who has this link can download the object until {until}.", err=True)
+    # A bucket's key may not read its own expiry.
+    print_line("It stops working earlier if your access key expires or is deleted.", err=True)
     if key in (".", ".."):
         print_line("Note: browsers cannot open a link to this name. Rename the object.", err=True)
     warn_if_local(config.public_s3)

@@ -50,7 +50,10 @@ def _list_answers(status: responses.ClusterStatus) -> Iterator[_Row]:
     yield "Data", redundancy
     if status.capacity:
         yield "Space", _describe_space(status.capacity, status.holds)
-    yield "Alerts", describe_alert_targets(status.alert_targets)
+    if any(each.code == "AlertTargetFailing" for each in status.problems):
+        yield "Alerts", "Not all alerts can be delivered: see below."
+    else:
+        yield "Alerts", describe_alert_targets(status.alert_targets)
     if link := status.standby:
         lag = "" if link.lag_s is None else f" The lag is {format_duration(link.lag_s)}."
         yield "Standby", f"{link.summary}{lag}"

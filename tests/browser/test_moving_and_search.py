@@ -149,7 +149,7 @@ def test_search_ignores_case_and_unicode_form_within_a_users_prefix(
     visit: Visit, s3: Any, iam: Any
 ) -> None:
     decomposed = unicodedata.normalize("NFD", "Café.txt")
-    mine = ["2026/summer/beach.png", "Beach day.png", "Beaches/a", "Beaches/b", decomposed]
+    mine = ["2026/summer/beach.png", "Beach day.png", "Beaches/a", "Beaches/b", decomposed, "İzmir"]
     bucket = fill(s3, new_bucket(s3, "searched"), "beach", *(f"ann/{key}" for key in mine))
     arn, listable = f"arn:aws:s3:::{bucket}", {"StringLike": {"s3:prefix": ["", "ann/*"]}}
     statements = allow("s3:ListBucket", arn, Condition=listable), allow("s3:*", f"{arn}/ann/*")
@@ -157,6 +157,8 @@ def test_search_ignores_case_and_unicode_form_within_a_users_prefix(
     page.goto(f"/buckets/{bucket}?prefix=ann/")
     page.get_by_role("searchbox").fill("CAFÉ")
     expect(names(page)).to_have_text([decomposed])
+    page.get_by_role("searchbox").fill("izmir")
+    expect(names(page)).to_have_text(["İzmir"])
     page.get_by_role("searchbox").fill("beach")
     page.wait_for_url("**search=beach")
     page.reload()

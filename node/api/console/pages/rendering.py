@@ -178,9 +178,11 @@ class PageRenderer:
         policy = build_csp_header(s3_url)
         return HTMLResponse(html, headers={"content-security-policy": policy})
 
-    def _may_replicate(self, request: Request, requester: Requester) -> bool:
+    def _may_replicate(self, request: Request, requester: Requester | None) -> bool:
         """Returns whether to suggest `holdfast replication add` for buckets in general."""
-        return not is_standby(self.services) and self.services.authorizer.is_allowed(
+        if requester is None or is_standby(self.services):
+            return False
+        return self.services.authorizer.is_allowed(
             request.scope, requester.caller, "s3:PutReplicationConfiguration", "arn:aws:s3:::*"
         )
 

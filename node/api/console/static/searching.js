@@ -5,8 +5,9 @@ import { versionPage } from "./versions.js";
 
 export const MAX_RESULTS = 1000;
 
-/** Returns a text without its case and Unicode normalization form. Upper case also equates ß with ss, and ς with σ. */
-const fold = (text) => text.normalize("NFKD").toLowerCase().toUpperCase().normalize("NFC");
+/** Returns a text without its case and Unicode normalization form. Upper case also equates ß with ss, and ς with σ.
+The Turkish İ decomposes into I and a dot. */
+const fold = (text) => text.normalize("NFKD").toLowerCase().replaceAll("i\u0307", "i").toUpperCase().normalize("NFC");
 
 /** Returns {objects, folders, next}. With `deleted`, the objects include those whose current version is a delete marker. */
 export async function listPage(bucket, { prefix, delimiter, deleted, next }, signal) {
