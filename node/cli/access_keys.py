@@ -56,8 +56,8 @@ def _create_access_key(
     """Create an access key for one bucket, or for a user.
 
     With --bucket, it prints settings to paste into an application. That key can list, download, upload and delete
-    objects. It cannot see other buckets, change the bucket's settings or delete old versions. The secret key is shown
-    only once.
+    objects. It cannot see other buckets, change the bucket's settings or, while versioning is on, delete old versions.
+    The secret key is shown only once.
     """
     if bool(user) == bool(bucket):
         raise ConfigError(

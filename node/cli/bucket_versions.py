@@ -27,7 +27,8 @@ MAX_VERSIONS_COUNTED = 10_000
 _MAX_RULE_ID, _MAX_DAYS, _DAY_S = 255, 36_500, 86_400
 VERSIONING_STATES = {
     "Enabled": "on: overwritten and deleted objects are kept as old versions",
-    "Suspended": "off (suspended): existing old versions are kept, but later changes cannot be undone",
+    "Suspended": "off (suspended): changes cannot be undone, and also destroy an object's version from a time "
+    "without versioning. Other old versions are kept",
     "": "off: an overwritten or deleted object cannot be restored",
 }
 

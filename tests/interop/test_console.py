@@ -157,8 +157,10 @@ def test_objects_that_a_migration_has_not_copied_are_protected(
     node: Holdfast, minio: Minio
 ) -> None:
     minio.s3.create_bucket(Bucket="uncopied")
-    minio.s3.put_object(Bucket="uncopied", Key="a", Body=b"oldest")
+    for key in "ae":
+        minio.s3.put_object(Bucket="uncopied", Key=key, Body=b"oldest")
     set_versioning(minio.s3, "uncopied")
+    minio.s3.delete_object(Bucket="uncopied", Key="e")
     for key in "abc":
         minio.s3.put_object(Bucket="uncopied", Key=key, Body=key.encode())
     set_versioning(minio.s3, "uncopied", "Suspended")
@@ -170,6 +172,7 @@ def test_objects_that_a_migration_has_not_copied_are_protected(
         for old, new, reason in [
             ("a", "d", "ID null"),
             ("b", "a", "ID null"),
+            ("b", "e", "ID null"),
             ("b", "c", "exists"),
         ]:
             order = {"bucket": "uncopied", "key": new, "move": True}

@@ -239,3 +239,11 @@ def test_status_names_the_fully_protected_space_first(capsys: pytest.CaptureFixt
     capacity = models.Capacity(free_bytes=500, protected_free_bytes=200)
     print_status(healthy_status().model_copy(update={"capacity": capacity}), Console())
     assert "room for 200 B more, and 300 B more with less" in capsys.readouterr().out
+
+
+def test_status_does_not_claim_that_failing_alerts_are_reported(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    status = healthy_status().model_copy(update={"alert_targets": ("json",)})
+    print_status(with_problems(status, [make_problem("AlertTargetFailing", "", "no")]), Console())
+    assert "Alerts:     Not all alerts can be delivered" in capsys.readouterr().out
