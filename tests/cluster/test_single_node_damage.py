@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import re
 import shutil
 from collections.abc import Iterator
 from functools import partial
@@ -164,7 +163,7 @@ def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
         file.write_bytes(file.read_bytes().replace(body[:64], bytes(64)))
     node.launch()
     replace = partial(node.command, "drive", command, f"{name}{first}", "--force", code=None)
-    until("the rebuild", lambda: re.search("is rebuilding|; repair will restore", replace()))
+    until("the rebuild", lambda: "`holdfast heal status`" in replace())
     node.wait_ready()
     assert find_errors(node, bodies).keys() == lost
     until("the remedy", lambda: "--from" in node.command("heal", "unreadable", code=None))
