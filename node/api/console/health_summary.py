@@ -131,6 +131,8 @@ def _answer_space(status: ClusterStatus) -> Answer:
     capacity, usage = status.capacity, status.holds
     if capacity is None or not status.ready:
         return Answer(Severity.DEGRADED, "Not known", ("Too few drives have reported.",))
+    if not (capacity.free_bytes or capacity.full):
+        return Answer(Severity.DEGRADED, "Not known", ("Too few drives are online to tell.",))
     fill = describe_fill(usage.size_bytes if usage else None, capacity.free_bytes)
     short, _, sizes = fill.partition(": ")
     details = [sizes] if sizes else []

@@ -60,7 +60,7 @@ def list_problems(
         if count := sum(drive.is_in_memory for drive in report.drives):
             summary = f"{node} has {format_count(count, 'drive')} in memory, which a power loss or reboot erases"
             found.append(make_problem("DriveInMemory", node, summary))
-    found += _list_problems_of_rules(status, reports.values(), found)
+    found += _list_problems_of_rules(status, reports, found)
     # A drive or node that is likely to fail is avoided too, for the same reason.
     failing = {each.subject for each in found if each.code == "FailurePredicted"}
     found = [p for p in found if not (p.code == "ConditionDegraded" and p.subject in failing)]
@@ -81,12 +81,17 @@ def _rank(problem: Problem) -> tuple[bool, int]:
 
 
 def _list_problems_of_rules(
-    status: models.ClusterStatus, reports: Iterable[NodeReport], known: Collection[Problem]
+    status: models.ClusterStatus, reports: Mapping[str, NodeReport], known: Collection[Problem]
 ) -> list[Problem]:
     """Returns the firing alerts, except those that a check describes better. Nodes of 0.3.0 name no subject."""
     found: dict[tuple[str, str], Problem] = {}
-    alerts = (alert for report in reports for alert in report.alerts if alert.name not in CODES)
-    for each in sorted(map(convert_alert, alerts), key=_rank):
+    firing = (
+        problem
+        for node, report in reports.items()
+        for problem in (convert_alert(alert) for alert in report.alerts if alert.name not in CODES)
+        if not _has_ended(problem, node, status)
+    )
+    for each in sorted(firing, key=_rank):
         if each.code in _CHECKED_DIRECTLY and each.subject == status.node:
             continue
         subjects = {other.subject for other in known if other.code == each.code}
@@ -97,6 +102,17 @@ def _list_problems_of_rules(
             each = replace(each, severity="info", remedy=remedy)
         found.setdefault((each.code, each.subject or each.summary), each)
     return list(found.values())
+
+
+def _has_ended(alert: Problem, sender: str, status: models.ClusterStatus) -> bool:
+    """An alert stays until the next evaluation of the rules, and would contradict the rest of the status."""
+    if alert.code == "WriteQuorumLost":  # a peer may have lost it alone
+        return sender == status.node and status.write_ready
+    return alert.code == "DriveOffline" and any(
+        alert.subject == f"{node.name}{drive.path}" and drive.state == "online"
+        for node in status.nodes
+        for drive in node.drives
+    )
 
 
 def add_problems(

@@ -88,6 +88,15 @@ def test_space_warns_of_one_full_drive_in_an_empty_store() -> None:
     assert summarize(status.model_copy(update={"nodes": nodes})).space.level is Severity.DEGRADED
 
 
+def test_a_store_without_a_write_quorum_is_not_called_full() -> None:
+    change = {
+        "capacity": models.Capacity(free_bytes=0, protected_free_bytes=0),
+        "holds": models.ClusterUsage(objects=1, size_bytes=1 << 20),
+        "write_ready": False,
+    }
+    assert summarize(healthy_status().model_copy(update=change)).space.short == "Not known"
+
+
 def test_notification_is_good_only_with_targets_that_work() -> None:
     def answer(targets, *problems):
         status = healthy_status().model_copy(update={"alert_targets": targets})

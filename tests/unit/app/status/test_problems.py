@@ -80,6 +80,18 @@ def test_alerts_need_action_unless_they_describe_load():
     assert tuple(each.code for each in found if each.needs_action) == names[1:]
 
 
+def test_alerts_that_the_status_contradicts_are_not_listed():
+    status = healthy_status()
+    node = status.nodes[0]
+    alerts = (
+        Alert("DriveOffline", "warning", "text", 0, subject=node.name + node.drives[0].path),
+        Alert("WriteQuorumLost", "critical", "text", 0),
+    )
+    report = NodeReport((), alerts=alerts)
+    assert with_problems(status, (), {status.node: report}).problems == ()
+    assert [each.code for each in find({}, alerts=alerts)] == ["WriteQuorumLost"]
+
+
 def test_a_check_replaces_the_alert_about_the_same_drive_only():
     drives = ["node1:9002/data/disk1", "node2:9002/other"]
     alerts = tuple(Alert("DriveOffline", "warning", name, 0, subject=name) for name in drives)
