@@ -426,7 +426,7 @@ class DeclaredSettings:
         Scope.INHERITED,
         name="openid_max_age",
         default="30d",
-        help="how long sessions and access keys of those users work after a sign-in, or off",
+        help="how long sessions and access keys of those users work after a login, or off",
     )
     trusted_proxies: tuple[str, ...] = setting(
         parsers.parse_trusted_proxies,

@@ -24,7 +24,7 @@ _EFFECTS = {
     "HOLDFAST_REPLICATION_TARGETS": "replication there would stop",
     "HOLDFAST_STORAGE_CLASSES": "lifecycle rules could not move objects there",
     "HOLDFAST_WEBHOOKS": "events would not arrive there",
-    "HOLDFAST_OPENID_PROVIDERS": "its users could not sign in or use their access keys",
+    "HOLDFAST_OPENID_PROVIDERS": "its users could not log in or use their access keys",
     "HOLDFAST_OPENID_LOGINS": "its users could not log in to the console",
     "HOLDFAST_DOMAIN": "requests to BUCKET.DOMAIN would fail",
     "HOLDFAST_WEBSITE_DOMAIN": "websites would not be served",
