@@ -39,7 +39,7 @@ ALLOWED = """
 GATED_BELOW = """
     /admin/v1/users /admin/v1/groups /admin/v1/roles /admin/v1/policies /admin/v1/identities/apply
     /admin/v1/identities/import /admin/v1/identities/correct /admin/v1/replication/{bucket}/remove
-    /api/login /api/logout /api/buckets /login /logout
+    /admin/v1/keys /api/login /api/logout /api/buckets /login /logout
 """
 MINIO_OF_THIS_STORE = {"background-heal/status", "service"}
 MINIO_OF_IDENTITIES = """
@@ -80,6 +80,8 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
         for path in ("/bucket", "/empty", "/bucket/small", "/bucket/large"):
             assert (await send(world, "PUT", path)).status == 200
         await allow_forms(world, "open")
+        keys = "/admin/v1/buckets/bucket/keys"
+        key = json.loads((await world.client.request(1, "POST", keys, port=CONSOLE_PORT)).body)
         await world.engine(1).runner.stop()  # no job may call the other store
         await set_role(world, role, peer_urls=(PRIMARY_URL,))
         assert changes
@@ -118,6 +120,8 @@ def test_every_operation_and_route_either_works_or_is_refused(role, monkeypatch)
         assert (
             await world.client.request(1, "POST", "/admin/v1/heal/scrub", port=CONSOLE_PORT)
         ).status == 200
+        for method, url in (("POST", keys), ("DELETE", f"/admin/v1/keys/{key['access_key']}")):
+            assert is_refusal(await world.client.request(1, method, url, port=CONSOLE_PORT))
         url, query = "/api/buckets/bucket/object", [("key", "small")]
         assert is_refusal(
             await world.client.request(1, "DELETE", url, query=query, port=CONSOLE_PORT)
