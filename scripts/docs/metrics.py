@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from node.api.minio.bucket_metrics import FAMILIES
 from node.runtime.observe.metrics import Metrics
 from scripts.docs.markup import format_help, format_names, format_table
 
@@ -16,6 +17,13 @@ Each node serves its own metrics at `/metrics` on the S3 port, without authentic
 [alerts](../ALERTS.md) are built on these metrics.
 
 """
+_BUCKETS = """
+## Metrics of single buckets
+
+These gauges have MinIO's names and the label `bucket`. They are not at `/metrics`, and
+[need a token](../operate/monitoring.md#prometheus), because they reveal the names of buckets.
+
+"""
 
 
 def render_page() -> str:
@@ -27,4 +35,7 @@ def render_page() -> str:
         name = family.name + ("_total" if family.type == "counter" else "")
         labels = format_names(collector.labels)
         rows.append((f"`{name}`", family.type, labels, format_help(family.documentation)))
-    return _HEAD + format_table(("metric", "type", "labels", "meaning"), sorted(rows))
+    heads = ("at `/minio/v2/metrics/bucket`", "at `/minio/metrics/v3`", "meaning")
+    of_buckets = [(f"`{v2}`", f"`{v3}`", meaning) for v2, v3, meaning in FAMILIES]
+    own = format_table(("metric", "type", "labels", "meaning"), sorted(rows))
+    return _HEAD + own + _BUCKETS + format_table(heads, of_buckets)

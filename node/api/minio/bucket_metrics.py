@@ -43,7 +43,7 @@ class _Values(NamedTuple):
 
 
 # For each field of `_Values`: the names in versions 2 and 3 of MinIO's metrics, and the help.
-_FAMILIES = (
+FAMILIES = (
     ("minio_bucket_usage_total_bytes", "minio_cluster_usage_buckets_total_bytes", "Size of all versions."),
     ("minio_bucket_usage_object_total", "minio_cluster_usage_buckets_objects_count", "Current objects."),
     ("minio_bucket_usage_version_total", "minio_cluster_usage_buckets_versions_count", "Object versions."),
@@ -154,7 +154,7 @@ def _explain_absence(reason: str) -> bytes:
 def _render_series(buckets: Mapping[str, _Values], version: int) -> bytes:
     """A bucket's name has no character that a label value would have to escape."""
     lines: list[str] = []
-    for field, (old_name, new_name, meaning) in enumerate(_FAMILIES):
+    for field, (old_name, new_name, meaning) in enumerate(FAMILIES):
         name = old_name if version == 2 else new_name
         lines += (f"# HELP {name} {meaning}\n", f"# TYPE {name} gauge\n")
         lines += (
