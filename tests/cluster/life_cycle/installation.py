@@ -3,8 +3,11 @@
 import contextlib
 import itertools
 import json
+import os
+import signal
 from typing import NamedTuple
 
+from chaos.environments import list_process_tree
 from tests.cluster.dev_cluster import run_cli, wait_for_console
 from tests.servers.holdfast import USER
 from tests.servers.process import Servers, aws_client, free_port, request, stop
@@ -100,7 +103,10 @@ class Installation(Servers):
         for disk in disks:
             disk.cut_power()
         for node in nodes:
-            self.processes[node].kill()
+            # A drive process that outlived the node would close its catalog on the disk that is mounted next.
+            for pid in list_process_tree(self.processes[node].pid):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
             self.processes[node].wait(60)
         for disk in disks:
             disk.restore_power()
