@@ -115,12 +115,6 @@ def add_connection_options(command: Command) -> Command:
     return run
 
 
-def add_commands(app: typer.Typer, commands: dict[str, Command]) -> None:
-    """Registers commands whose first parameter is an `AdminApi`."""
-    for name, command in commands.items():
-        app.command(name)(add_connection_options(command))
-
-
 def quote_path_segment(text: str) -> str:
     return quote(text, safe="")
 

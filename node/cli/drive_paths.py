@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-import socket
 from urllib.parse import urlsplit
 
+from node.base.config.minio_arguments import is_local_host
 from node.base.errors import ConfigError
 from node.cli import responses
 from node.cli.admin_requests import AdminApi
@@ -76,19 +76,8 @@ def _get_host(address: str) -> str:
 def _runs_on_this_machine(api: AdminApi, status: responses.ClusterStatus, path: str) -> bool:
     """A local port can lead to a proxy, a container or a tunnel, so the node's drives must be here too."""
     node = next((node for node in status.nodes if node.name == status.node), None)
-    if node is None or not _is_local_host(urlsplit(api.config.console).hostname or ""):
+    if node is None or not is_local_host(urlsplit(api.config.console).hostname or ""):
         return False
-    if len(status.nodes) > 1 and not _is_local_host(_get_host(node.address or node.name)):
+    if len(status.nodes) > 1 and not is_local_host(_get_host(node.address or node.name)):
         return False
     return any(drive.path == path or os.path.isdir(drive.path) for drive in node.drives)
-
-
-def _is_local_host(host: str) -> bool:
-    """Only an address of this machine can be bound."""
-    try:
-        family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
-        with socket.socket(family, kind) as probe:
-            probe.bind(address)
-    except (OSError, UnicodeError):
-        return False
-    return True

@@ -119,7 +119,3 @@ def name_s3_permission(method: str, path: str, query: Sequence[tuple[str, str]])
     if (method, setting) == ("DELETE", "BucketPolicy"):
         verb = "Delete"
     return f"s3:{verb}{setting}" if setting else ""
-
-
-def describe_s3_error(status: int, content: bytes) -> str:
-    return str(parse_s3_error(status, content))

@@ -127,7 +127,7 @@ def _find_local_node(volumes: Sequence[Volume], peer_port: int) -> str:
     name = socket.gethostname().lower()
     local = [host for host in hosts if name in (host, host.split(".")[0])]
     if len(local) != 1:
-        local = [host for host in hosts if _is_local_host(host)]
+        local = [host for host in hosts if is_local_host(host)]
     if len(local) != 1:
         raise ConfigError(
             f"{len(local)} of the listed nodes are this machine ({name}) at this --address: set HOLDFAST_NODE "
@@ -136,7 +136,7 @@ def _find_local_node(volumes: Sequence[Volume], peer_port: int) -> str:
     return hosts[local[0]]
 
 
-def _is_local_host(host: str) -> bool:
+def is_local_host(host: str) -> bool:
     """Returns whether the host has an address of this machine. The resolver's own timeout limits the wait."""
     try:
         family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
