@@ -7,11 +7,15 @@ Parity covers the padding at the end of the rows, so the caller must zero it bef
 Blocks of all stripes but the last have `full_block_bytes`, a multiple of 64, so frames start at fixed, aligned
 offsets. The last stripe's blocks are only as long as its data needs. A single-stripe object, such as one with
 inline shards, therefore has blocks of ceil(size/k) bytes whatever the stripe size. An empty object has no stripes.
+
+A frame is a block preceded by its checksums. In shard format 1 (`piece_bytes` is 0) it has one. In format 2 it has
+one for each `piece_bytes` of the block, so that a part of the block can be read and verified alone.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from erasure.errors import LayoutError
 
@@ -22,6 +26,29 @@ BLOCK_ALIGN_BYTES = 64
 _MAX_BYTES = 1 << 62
 
 
+def checksum_bytes_of_block(block_bytes: int, piece_bytes: int) -> int:
+    """Returns the length of the checksums that precede a block in its frame."""
+    return CHECKSUM_BYTES * -(-block_bytes // piece_bytes) if piece_bytes else CHECKSUM_BYTES
+
+
+def checksum_bytes_of_frame(frame_bytes: int, piece_bytes: int) -> int:
+    """Returns the length of the checksums at the start of a frame."""
+    if not piece_bytes:
+        return CHECKSUM_BYTES
+    return CHECKSUM_BYTES * -(-frame_bytes // (CHECKSUM_BYTES + piece_bytes))
+
+
+class PieceSpan(NamedTuple):
+    """Consecutive pieces of a block, and where they are in each of the shard files."""
+
+    first: int  # the number of the first piece in its block
+    start: int  # the offset of that piece in its block
+    checksums_offset: int
+    checksums_bytes: int
+    payload_offset: int
+    payload_bytes: int
+
+
 @dataclass(frozen=True, slots=True)
 class StripeLayout:
     """The layout of `size_bytes` of data over k data rows. Raises LayoutError if a value is out of range."""
@@ -29,6 +56,7 @@ class StripeLayout:
     size_bytes: int
     k: int
     stripe_data_bytes: int
+    piece_bytes: int = 0
 
     def __post_init__(self) -> None:
         if not 0 <= self.size_bytes <= _MAX_BYTES:
@@ -37,6 +65,8 @@ class StripeLayout:
             raise LayoutError(f"{self.k} data rows")
         if not 1 <= self.stripe_data_bytes <= _MAX_BYTES:
             raise LayoutError(f"stripes of {self.stripe_data_bytes} bytes")
+        if not 0 <= self.piece_bytes <= _MAX_BYTES:
+            raise LayoutError(f"pieces of {self.piece_bytes} bytes")
 
     @property
     def stripes(self) -> int:
@@ -47,6 +77,12 @@ class StripeLayout:
         """Payload of a block of any stripe but the last; no block is longer."""
         row = -(-self.stripe_data_bytes // self.k)
         return -(-row // BLOCK_ALIGN_BYTES) * BLOCK_ALIGN_BYTES
+
+    @property
+    def full_frame_bytes(self) -> int:
+        """Length of a frame of any stripe but the last; no frame is longer."""
+        block = self.full_block_bytes
+        return checksum_bytes_of_block(block, self.piece_bytes) + block
 
     @property
     def shard_file_bytes(self) -> int:
@@ -70,12 +106,34 @@ class StripeLayout:
             return self.full_block_bytes
         return -(-self.stripe_bytes(stripe) // self.k)
 
+    def checksum_bytes(self, stripe: int) -> int:
+        """Returns the length of a frame's checksums, which is the offset of the payload in the frame."""
+        return checksum_bytes_of_block(self.block_bytes(stripe), self.piece_bytes)
+
     def frame_bytes(self, stripe: int) -> int:
-        return CHECKSUM_BYTES + self.block_bytes(stripe)
+        block = self.block_bytes(stripe)
+        return checksum_bytes_of_block(block, self.piece_bytes) + block
 
     def frame_offset(self, stripe: int) -> int:
         self._check_stripe_index(stripe)
-        return HEADER_BYTES + stripe * (CHECKSUM_BYTES + self.full_block_bytes)
+        return HEADER_BYTES + stripe * self.full_frame_bytes
+
+    def piece_span(self, stripe: int, start: int, end: int) -> PieceSpan:
+        """Returns the fewest pieces that cover bytes [start, end) of a block. In format 1 the block is one piece."""
+        block = self.block_bytes(stripe)
+        if not 0 <= start < end <= block:
+            raise LayoutError(f"bytes {start} to {end} of a block of {block}")
+        piece = self.piece_bytes or block
+        first, past = start // piece, -(-end // piece)
+        frame = self.frame_offset(stripe)
+        return PieceSpan(
+            first,
+            first * piece,
+            frame + first * CHECKSUM_BYTES,
+            (past - first) * CHECKSUM_BYTES,
+            frame + checksum_bytes_of_block(block, piece) + first * piece,
+            min(past * piece, block) - first * piece,
+        )
 
     def stripes_in_range(self, start: int, end: int) -> range:
         if not 0 <= start <= end <= self.size_bytes:

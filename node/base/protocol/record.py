@@ -12,6 +12,7 @@ from collections.abc import Callable
 import msgspec
 import xxhash
 
+from erasure.stripe import StripeLayout
 from node.base.protocol import epoch as ep
 
 FORMAT = 1
@@ -39,6 +40,11 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
     stripe_bytes: int  # data bytes per stripe (erasure.stripe.StripeLayout)
     etag: str = ""  # hex MD5 of the part
     checksums: dict[str, str] = {}
+    piece_bytes: int = 0  # bytes per checksum in shard format 2; 0 is format 1
+
+    def layout(self, k: int) -> StripeLayout:
+        """Returns the layout of the part's shard files in an erasure code with k data shards."""
+        return StripeLayout(self.size, k, self.stripe_bytes, self.piece_bytes)
 
 
 class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
