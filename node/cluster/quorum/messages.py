@@ -102,6 +102,7 @@ class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
     last: int
     drives: tuple[bytes, ...]
     bulk: bool = False  # a hint to use large reads
+    piece_bytes: int = 0  # no node of 0.3.0 has shards for which this is not 0
 
 
 _encoder = msgspec.msgpack.Encoder()

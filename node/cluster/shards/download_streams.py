@@ -169,7 +169,7 @@ async def serve_download(
 ) -> AsyncIterator[bytes | memoryview]:
     """Serves a peer's shard download. Each message is valid until the next is requested."""
     request = messages.decode_shard_read(header)
-    layout = StripeLayout(request.size, request.k, request.stripe_bytes)
+    layout = StripeLayout(request.size, request.k, request.stripe_bytes, request.piece_bytes)
     data_id, drives = request.data_id, request.drives
     shards = LocalShardReader(
         dispatcher,
@@ -337,6 +337,7 @@ class ShardStreamFactory:
             last,
             tuple(drives),
             bulk,
+            layout.piece_bytes,
         )
         header = messages.encode(request)
         deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S

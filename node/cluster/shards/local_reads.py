@@ -11,7 +11,6 @@ import asyncio
 from typing import NamedTuple
 
 from erasure.frame import verify_frames
-from erasure.stripe import StripeLayout
 from node.base.limits import LARGE_STRIPE_DATA_BYTES, MAX_CALL_S, SHARD_READER_LAG_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
@@ -44,7 +43,7 @@ async def read_local_range(
     assert record is not None
     if cluster.own_avoided() or cluster.backpressure.latest.drives_s:
         return None
-    layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+    layout = part.layout(record.k)
     pieces, size = [], 0
     runs: dict[
         int, list[tuple[int, int, int]]
@@ -81,7 +80,12 @@ async def read_local_range(
         if replies != complete:
             return None
         for stripe, row, frame, wanted in pieces:
-            intact = verify_frames({row: slab.view[frame]}, data_id=part.data_id, block=stripe)
+            intact = verify_frames(
+                {row: slab.view[frame]},
+                data_id=part.data_id,
+                block=stripe,
+                piece_bytes=part.piece_bytes,
+            )
             if not intact:
                 return None
             chunks.append(intact[row][wanted])

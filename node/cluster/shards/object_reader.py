@@ -140,9 +140,7 @@ class ShardedObjectReader:
                         yield chunk
                     self._release_frames()
                     continue
-                layout = StripeLayout(
-                    part_slice.part.size, self.record.k, part_slice.part.stripe_bytes
-                )
+                layout = part_slice.part.layout(self.record.k)
                 for stripe in layout.stripes_in_range(part_slice.start, part_slice.end):
                     rows = layout.row_slices_in_range(stripe, part_slice.start, part_slice.end)
                     await self._read_stripe(part_slice, layout, stripe, [row for row, _, _ in rows])
@@ -334,7 +332,9 @@ class ShardedObjectReader:
             intact = (
                 {}
                 if frame is None
-                else verify_frames({row: frame}, data_id=part.data_id, block=stripe)
+                else verify_frames(
+                    {row: frame}, data_id=part.data_id, block=stripe, piece_bytes=part.piece_bytes
+                )
             )
             if row not in intact:
                 self._read_repair(slot, "missing" if frame is None else "rotten")

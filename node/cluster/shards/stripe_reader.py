@@ -14,7 +14,6 @@ from collections.abc import Callable, Container, Iterable
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
-from erasure.stripe import StripeLayout
 from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.base.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S, STALL_TIMEOUT_S
 from node.base.protocol.record import Part, Record
@@ -70,7 +69,7 @@ class StripeReader:
         self._view = view
         self._record = record
         self._part = part
-        self.layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+        self.layout = part.layout(record.k)
         self._stripe, self._last = first, last
         self._read_repair = read_repair
         self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
@@ -217,7 +216,12 @@ class StripeReader:
             for shard, data in zip(stream.shards, frames.frames, strict=True)
             if data is not None and shard not in self._bad
         }
-        intact = verify_frames(received, data_id=self._part.data_id, block=frames.stripe)
+        intact = verify_frames(
+            received,
+            data_id=self._part.data_id,
+            block=frames.stripe,
+            piece_bytes=self._part.piece_bytes,
+        )
         intact_blocks |= intact
         missing = [s for s in stream.shards if s not in received and s not in self._bad]
         corrupt = [s for s in received if s not in intact]
