@@ -16,7 +16,6 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from erasure import frame
-from erasure.stripe import StripeLayout
 from iam.secrets import NONCE_BYTES, TAG_BYTES
 from node.app.recovery.choice import Content, Write
 from node.app.recovery.folders import Folder
@@ -97,7 +96,7 @@ class DataReader:
             frames = self._list_inline_frames(copies)
         else:
             stripe, skip = divmod(position, part.stripe_bytes)
-            layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+            layout = part.layout(record.k)
             size = layout.stripe_bytes(stripe)
             length, offset = layout.frame_bytes(stripe), layout.frame_offset(stripe)
             read = partial(self._watch.read, length=length, offset=offset)
@@ -109,7 +108,9 @@ class DataReader:
             guess = self._guesses.get(place := (folder, record.rotation), 0)
             for step in range(record.n if data else 0):
                 shard = (guess + step) % record.n
-                if found := frame.verify_frames({shard: data}, data_id=part.data_id, block=stripe):
+                if found := frame.verify_frames(
+                    {shard: data}, data_id=part.data_id, block=stripe, piece_bytes=part.piece_bytes
+                ):
                     payloads |= found
                     self._guesses[place] = shard
                     break

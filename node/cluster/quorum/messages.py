@@ -75,7 +75,7 @@ class ZeroCopyReplies(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
-    """Opens a shard upload, which carries one node's blocks of every stripe, each preceded by its checksum.
+    """Opens a shard upload, which carries one node's blocks of every stripe, each preceded by its checksums.
 
     `rows` has (drive id, shard file header); a row with an empty drive id is sent but not written. Each stripe's
     rows arrive in this order. The data is `size` bytes in stripes of `stripe_bytes` over k data shards
@@ -89,6 +89,7 @@ class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
     rows: tuple[tuple[bytes, bytes], ...]
     bulk: bool = False  # a hint to use large writes
     is_move: bool = False  # see drive_ops.StageOpen
+    piece_bytes: int = 0  # see record.Part
 
 
 class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):

@@ -14,7 +14,7 @@ from functools import partial
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.stripe import CHECKSUM_BYTES, StripeLayout
+from erasure.stripe import StripeLayout
 from node.base.errors import QuorumLost, Shed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -239,9 +239,10 @@ class BodyWriter:
         slab = await self._wait_for_buffer(places[-1].stop)
         try:
             frames = [slab.view[place] for place in places]
+            at = layout.checksum_bytes(0)
             for row, carried in layout.data_bytes_per_row(0):
                 if carried:
-                    await body.readinto(frames[row][CHECKSUM_BYTES : CHECKSUM_BYTES + carried])
+                    await body.readinto(frames[row][at : at + carried])
             encode = partial(stripes.encode_frames, frames, layout, 0, data_id, body.update_digests)
             if body.size <= _LOOP_ENCODING_BYTES:
                 encode()
@@ -272,7 +273,7 @@ class BodyWriter:
             for index in range(layout.stripes):
                 frame_bytes = layout.frame_bytes(index)
                 slab = await self._wait_for_buffer(n * frame_bytes)
-                rows = stripes.shard_payload_views(slab.view, layout.k, frame_bytes)
+                rows = stripes.shard_payload_views(slab.view, layout.k, layout, index)
                 for row, carried in layout.data_bytes_per_row(index):
                     if carried:
                         await body.readinto(rows[row][:carried])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from erasure.stripe import StripeLayout
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import Part
@@ -17,7 +16,7 @@ async def find_lost_files(cluster: Cluster, found: LookupResult, part: Part) -> 
     """Returns the slots that still have the version, but its file of this part truncated or not at all."""
     record = found.record
     assert record is not None
-    size = StripeLayout(part.size, record.k, part.stripe_bytes).shard_file_bytes
+    size = part.layout(record.k).shard_file_bytes
     ops = (drive_ops.ShardCheck(part.data_id, size), drive_ops.Read(found.key))
     replies = await run_ops_on_slots(
         cluster,

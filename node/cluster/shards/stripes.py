@@ -1,6 +1,6 @@
 """Encodes, checksums, verifies and reconstructs stripes with synchronous functions that can run in a thread.
 
-A stripe buffer holds n frames (a 16-byte checksum, then the block) in shard order, so the shards of one node are
+A stripe buffer holds n frames (the checksums, then the block) in shard order, so the shards of one node are
 usually one slice of it.
 """
 
@@ -10,18 +10,27 @@ from collections.abc import Callable, Mapping, Sequence
 
 from erasure import frame
 from erasure.codec import get_codec
-from erasure.stripe import CHECKSUM_BYTES, StripeLayout
-from node.base.limits import MIB, STRIPE_BATCH
+from erasure.stripe import StripeLayout
+from node.base.limits import KIB, MIB, STRIPE_BATCH
 from node.runtime.system.buffers import alloc_uninitialized
 
 DRIVE_RUN_BYTES = 2 * MIB  # maximum bytes of one shard in a batch of stripes
 
 
-def shard_payload_views(buffer: memoryview, rows: int, frame_bytes: int) -> list[memoryview]:
-    """Returns the payload (after the checksum) of each row of a stripe buffer."""
-    return [
-        buffer[row * frame_bytes + CHECKSUM_BYTES : (row + 1) * frame_bytes] for row in range(rows)
-    ]
+def choose_piece_bytes(k: int) -> int:
+    """Returns the piece size for shard format 2.
+
+    Larger pieces cost less to hash, but a degraded read fetches its pieces from k shards.
+    """
+    return 32 * KIB if k <= 2 else 16 * KIB
+
+
+def shard_payload_views(
+    buffer: memoryview, rows: int, layout: StripeLayout, stripe: int
+) -> list[memoryview]:
+    """Returns the payload (after the checksums) of each row of a stripe buffer."""
+    size, at = layout.frame_bytes(stripe), layout.checksum_bytes(stripe)
+    return [buffer[row * size + at : (row + 1) * size] for row in range(rows)]
 
 
 def stripes_per_batch(layout: StripeLayout, *, bulk: bool = False) -> int:
@@ -52,8 +61,8 @@ def encode_frames(
     digest: Callable[[memoryview], None] | None,
 ) -> None:
     """Hashes the data rows, zeroes the padding, computes parity and checksums all n frames in place."""
-    k, n = layout.k, len(frames)
-    rows = [each[CHECKSUM_BYTES:] for each in frames]
+    k, n, at = layout.k, len(frames), layout.checksum_bytes(stripe)
+    rows = [each[at:] for each in frames]
     for row, carried in layout.data_bytes_per_row(stripe):
         if digest is not None and carried:
             digest(rows[row][:carried])
@@ -63,7 +72,9 @@ def encode_frames(
     if n > k:
         get_codec(k, n).encode(rows[:k], rows[k:])
     for shard, each in enumerate(frames):
-        frame.write_checksum(each, data_id=data_id, shard=shard, block=stripe)
+        frame.write_checksum(
+            each, data_id=data_id, shard=shard, block=stripe, piece_bytes=layout.piece_bytes
+        )
 
 
 def encode_inline_shards(
@@ -85,18 +96,21 @@ def encode_inline_shards(
 def reconstruct_frames(
     buffer: memoryview,
     payloads: Mapping[int, memoryview],
-    k: int,
+    layout: StripeLayout,
     n: int,
     wanted: Sequence[int],
     data_id: bytes,
     stripe: int,
 ) -> None:
     """Fills `buffer` with the frames of the wanted shards, computed from any k payloads. Raises NotEnoughShards."""
-    size = len(buffer) // len(wanted)
-    get_codec(k, n).reconstruct(payloads, wanted, shard_payload_views(buffer, len(wanted), size))
+    size = layout.frame_bytes(stripe)
+    rows = shard_payload_views(buffer, len(wanted), layout, stripe)
+    get_codec(layout.k, n).reconstruct(payloads, wanted, rows)
     for row, shard in enumerate(wanted):
         target = buffer[row * size : (row + 1) * size]
-        frame.write_checksum(target, data_id=data_id, shard=shard, block=stripe)
+        frame.write_checksum(
+            target, data_id=data_id, shard=shard, block=stripe, piece_bytes=layout.piece_bytes
+        )
 
 
 def reconstruct_shards(

@@ -69,7 +69,7 @@ class ShardReceiver:
         self._arena = arena
         self._clock = clock
         self._data_id = header.data_id
-        self._layout = StripeLayout(header.size, header.k, header.stripe_bytes)
+        self._layout = StripeLayout(header.size, header.k, header.stripe_bytes, header.piece_bytes)
         self._rows = header.rows
         self._bulk = header.bulk
         self.faults = {row: _SKIPPED for row, (drive, _) in enumerate(header.rows) if not drive}

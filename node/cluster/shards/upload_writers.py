@@ -500,4 +500,5 @@ def _build_upload_header(
         tuple(files),
         bulk,
         view.is_move,
+        layout.piece_bytes,
     )

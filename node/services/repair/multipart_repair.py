@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from erasure.stripe import StripeLayout
 from node.base.errors import HoldfastError, OutcomeUnknown
 from node.base.limits import PART_REPAIR_CONCURRENCY, SYNC_BUDGET_S
 from node.base.protocol import drive_ops
@@ -69,7 +68,7 @@ class PartRepairer:
         async def one(stored: StoredPart) -> None:
             key, part = stored
             async with limit:
-                layout = StripeLayout(part.size, k, part.stripe_bytes)
+                layout = part.layout(k)
                 check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
                 until = min(deadline, self._clock.monotonic() + SYNC_BUDGET_S)
                 checks = dict.fromkeys(failed.slots, check)

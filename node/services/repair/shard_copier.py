@@ -12,7 +12,6 @@ from contextlib import ExitStack, aclosing, closing, nullcontext
 from functools import partial
 
 from erasure import frame
-from erasure.stripe import StripeLayout
 from node.base.errors import HoldfastError, TargetFailed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -106,7 +105,7 @@ class _ShardReader:
         bulk: bool,
     ) -> None:
         assert found.record is not None
-        self.layout = StripeLayout(part.size, found.record.k, part.stripe_bytes)
+        self.layout = part.layout(found.record.k)
         self._sources, self._arena, self._cluster = sources, arena, sources.cluster
         self._found, self._record, self._part = found, found.record, part
         self._shards, self._bulk = shards, bulk
@@ -182,8 +181,9 @@ class _ShardReader:
         frames = await stream.next_stripe(partial(ExtensibleTimeout, timeout_s, extended_s))
         try:
             (data,), (shard,) = frames.frames, stream.shards
+            part = self._part
             if not data or not frame.verify(
-                data, data_id=self._part.data_id, shard=shard, block=index
+                data, data_id=part.data_id, shard=shard, block=index, piece_bytes=part.piece_bytes
             ):
                 raise TargetFailed(f"block {index} of shard {shard} is missing or corrupt")
             buffer[:] = data

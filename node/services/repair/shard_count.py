@@ -11,7 +11,6 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from erasure.stripe import StripeLayout
 from node.base.errors import QuorumLost
 from node.base.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
@@ -243,7 +242,7 @@ def _build_shard_checks(record: Record) -> Iterable[drive_ops.ShardCheck]:
         return
     for part in record.parts:
         if part.data_id and part.size:
-            layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+            layout = part.layout(record.k)
             yield drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes)
 
 

@@ -93,7 +93,7 @@ class ShardFileRebuilder:
         step: Step | None,
         report_source: ReadRepair,
     ) -> set[int]:
-        layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+        layout = part.layout(record.k)
         present = await self._find_intact_files(view, part, layout, slots)
         missing = sorted((view.shard_at(slot, record.rotation), slot) for slot in slots - present)
         if not missing:
@@ -183,7 +183,7 @@ async def rebuild_stripe(
         payloads, held = await reader.next_stripe(())
         try:
             stripes.reconstruct_frames(
-                slab.view, payloads, reader.layout.k, n, shards, part.data_id, stripe
+                slab.view, payloads, reader.layout, n, shards, part.data_id, stripe
             )
         finally:
             for frames in held:

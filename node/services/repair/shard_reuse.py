@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 
 from erasure.frame import DATA_ID_BYTES, MOVE_SUFFIX_BYTES
 from erasure.shard_map import encode_shard_map
-from erasure.stripe import StripeLayout
 from node.base.errors import QuorumLost
 from node.base.limits import SYNC_BUDGET_S
 from node.base.protocol import drive_ops
@@ -168,7 +167,7 @@ def _build_links(
     return {
         at: drive_ops.StageLink(
             data_id=new.data_id,
-            size=StripeLayout(old.size, record.k, old.stripe_bytes).shard_file_bytes,
+            size=old.layout(record.k).shard_file_bytes,
             shard=source.shard_at(position, record.rotation),
             key=found.key,
             source_id=old.data_id,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from erasure.frame import verify_frames
-from erasure.stripe import StripeLayout
 from node.base.limits import MIB, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
@@ -39,7 +38,7 @@ async def _verify_in_pieces(
     cluster: Cluster, found: LookupResult, part: Part, trusted: frozenset[int]
 ) -> tuple[set[int], set[int]]:
     assert found.record is not None
-    size = StripeLayout(part.size, found.record.k, part.stripe_bytes).shard_file_bytes
+    size = part.layout(found.record.k).shard_file_bytes
     unread = trusted if found.record.inline or size <= PIECE_BYTES else found.holders
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     intact, damaged = await verify_part(cluster, found, part, trusted=unread, deadline=deadline)
@@ -79,7 +78,7 @@ async def verify_part(
         good = verify_frames(frames, data_id=part.data_id, block=0)
         intact = {slot for slot, shard in shard_of.items() if shard in good}
         return intact, set(found.holders - intact)
-    layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+    layout = part.layout(record.k)
     checks = {
         slot: (
             drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=slot not in trusted),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from erasure.errors import LayoutError
-from erasure.stripe import StripeLayout
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -167,6 +166,6 @@ def _expected_size(record: rec.Record, data_id: bytes) -> int:
     """Returns the size of a file that this drive never received. A scan checks the other drives' files against it."""
     part = next(part for part in record.parts if part.data_id == data_id)
     try:
-        return StripeLayout(part.size, record.k, part.stripe_bytes).shard_file_bytes
+        return part.layout(record.k).shard_file_bytes
     except LayoutError:  # one invalid record must not end the drive's process
         return 0

@@ -23,15 +23,15 @@ def verify_block_range(
     """Verifies `max_bytes`, or at least one block, from `block`. Returns (next block or 0, bytes read)."""
     header = read_header(descriptor, data_id)
     layout = header.layout
-    full = header.block_bytes + frame.CHECKSUM_BYTES
+    full = layout.full_frame_bytes
     buffer = bytearray(full)
     begin = offset = frame.HEADER_BYTES + block * full
     while block < layout.stripes:
-        length = layout.block_bytes(block) + frame.CHECKSUM_BYTES
+        length = layout.frame_bytes(block)
         view = memoryview(buffer)[:length]
         count = os.preadv(descriptor, [view], offset)
         if count != length or not frame.verify(
-            view, data_id=data_id, shard=header.shard, block=block
+            view, data_id=data_id, shard=header.shard, block=block, piece_bytes=header.piece_bytes
         ):
             raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: block {block}")
         offset += length
