@@ -80,7 +80,15 @@ def test_records_round_trip() -> None:
     tombstone = rec.decode(RECORDS["tombstone"])
     assert tombstone.kind == rec.RecordKind.TOMBSTONE and tombstone.base == OLD
     for data in RECORDS.values():
-        assert rec.encode(rec.decode(data)) == data
+        fields = msgspec.msgpack.decode(data[1:-8])
+        fields[13] = [[*part, 0] for part in fields[13]]  # the appended `piece_bytes`
+        body = data[:1] + msgspec.msgpack.encode(fields)
+        assert rec.encode(rec.decode(data)) == body + xxhash.xxh3_64_digest(body)
+
+
+def test_part_of_shard_format_2() -> None:
+    part = rec.Part(1, 5, DATA, 4096, piece_bytes=16384)
+    assert msgspec.msgpack.encode(part).hex() == f"970105c410{DATA.hex()}cd1000a080cd4000"
 
 
 def test_a_record_of_a_newer_format_is_refused_by_name() -> None:

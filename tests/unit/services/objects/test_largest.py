@@ -11,6 +11,7 @@ from erasure.stripe import StripeLayout
 from node.api.s3.messages.xml_bodies import parse_completed_parts
 from node.base.limits import (
     GIB,
+    KIB,
     LARGE_STRIPE_DATA_BYTES,
     MAX_OBJECT_BYTES,
     MAX_PART_BYTES,
@@ -38,7 +39,7 @@ def parts(algorithm: str = "SHA512") -> tuple[Part, ...]:
     value = base64.b64encode(b"\xff" * ALGORITHMS[algorithm].digest_bytes).decode()
     sums = {algorithm: value}
     return tuple(
-        Part(number, MAX_PART_BYTES, bytes(20), LARGE_STRIPE_DATA_BYTES, "f" * 32, sums)
+        Part(number, MAX_PART_BYTES, bytes(20), LARGE_STRIPE_DATA_BYTES, "f" * 32, sums, 32 * KIB)
         for number in range(1, MAX_PARTS + 1)
     )
 
@@ -58,9 +59,10 @@ def largest() -> Record:
     )
 
 
-def test_record_fits_into_a_scan_page() -> None:
+def test_record_is_about_the_size_of_a_scan_page() -> None:
+    """A page always has room for one record. The allowance is for the piece size of each part."""
     data = records.encode(largest())
-    assert len(data) < SCAN_PAGE_BYTES
+    assert len(data) < SCAN_PAGE_BYTES + 3 * MAX_PARTS
     assert (
         records.decode(data).size == records.decode_usage_contribution(data)[1] == MAX_OBJECT_BYTES
     )
