@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 from collections.abc import AsyncIterator
 
 from node.base.errors import TargetFailed
 from node.base.model.checksums import Digest, base64_digest, new_digest
 from node.base.model.objects import BodyDigests, ObjectReader
+from node.base.protocol.record import Part
 
 
 class _HashingBody:
@@ -16,7 +18,7 @@ class _HashingBody:
     checksum = ""  # no client supplied one
 
     def __init__(self) -> None:
-        self._md5 = hashlib.md5(usedforsecurity=False)
+        self._md5: Digest = hashlib.md5(usedforsecurity=False)
         self._digests: dict[str, Digest] = {}
 
     def enable_checksum(self, algorithm: str) -> None:
@@ -30,7 +32,7 @@ class _HashingBody:
 
     async def finish_and_verify(self) -> BodyDigests:
         checksums = {name: base64_digest(digest) for name, digest in self._digests.items()}
-        return BodyDigests(md5_hex=self._md5.hexdigest(), checksums=checksums)
+        return BodyDigests(md5_hex=self._md5.digest().hex(), checksums=checksums)
 
 
 class BytesBody(_HashingBody):
@@ -76,3 +78,45 @@ class CopySourceBody(_HashingBody):
         if self._left or await anext(self._chunks, None) is not None:
             raise TargetFailed("the source object is longer than its declared size")
         return await super().finish_and_verify()
+
+
+class DigestReusingBody(CopySourceBody):
+    """Reads a stored object's plaintext. If the range is exactly one part, that part's digests are not computed again.
+
+    A part has the digests that were computed from its plaintext when it was stored, and the reader verifies each
+    byte against the shard checksums. The record's own ETag and checksums are not used: they may be composite, or
+    come from a migration's source.
+    """
+
+    def __init__(self, reading: ObjectReader) -> None:
+        super().__init__(reading)
+        part = _find_exact_part(reading)
+        self._stored_checksums = {} if part is None else part.checksums
+        if part is not None and part.etag:
+            self._md5 = _StoredDigest(bytes.fromhex(part.etag))
+
+    def enable_checksum(self, algorithm: str) -> None:
+        if stored := self._stored_checksums.get(algorithm):
+            self._digests[algorithm] = _StoredDigest(base64.b64decode(stored))
+        else:
+            super().enable_checksum(algorithm)
+
+
+class _StoredDigest:
+    def __init__(self, value: bytes) -> None:
+        self._value = value
+
+    def update(self, data: memoryview, /) -> None:
+        """Does nothing, because the value already covers the data."""
+
+    def digest(self) -> bytes:
+        return self._value
+
+
+def _find_exact_part(reading: ObjectReader) -> Part | None:
+    start = 0
+    for part in reading.record.parts:
+        if (start, start + part.size) == (reading.start, reading.end):
+            return part
+        start += part.size
+    return None

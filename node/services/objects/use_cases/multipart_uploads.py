@@ -22,7 +22,7 @@ from node.base.model.versions import VERSIONING, client_visible_id
 from node.base.protocol import epoch as ep
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import SetView
-from node.cluster.shards.upload_bodies import CopySourceBody
+from node.cluster.shards.upload_bodies import DigestReusingBody
 from node.services.buckets.quota import QuotaEnforcer
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale
@@ -102,7 +102,7 @@ class MultipartOperations(StoreOperations):
         start, end = resolve_range(source, byte_range, None)
         reading = await self.reader.open(found, start, end, source_customer_key, deadline=deadline)
         try:
-            body = CopySourceBody(reading)
+            body = DigestReusingBody(reading)
             part = await self.upload_part(
                 bucket, key, upload_id, number, body, customer_key=customer_key, deadline=deadline
             )

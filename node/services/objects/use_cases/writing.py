@@ -27,7 +27,7 @@ from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.shards.body_writer import THROTTLED_SHARD_BYTES, BodyWriter
 from node.cluster.shards.restaging import restage_body
-from node.cluster.shards.upload_bodies import BytesBody, CopySourceBody
+from node.cluster.shards.upload_bodies import BytesBody, DigestReusingBody
 from node.services.buckets.quota import QUOTA, QuotaEnforcer
 from node.services.buckets.registry import BucketRegistry
 from node.services.encryption import DataKeyManager, ObjectEncryptionKey
@@ -119,7 +119,7 @@ class WriteOperations(StoreOperations):
         )
         try:
             data_key = await self.encrypter.create_data_key(info, encryption, provisional=True)
-            body = CopySourceBody(reading)
+            body = DigestReusingBody(reading)
             requested = new.checksum_algorithm
             for algorithm in (requested,) if requested else tuple(source.checksums) or ("",):
                 body.enable_checksum(self._choose_checksum_algorithm(algorithm))
