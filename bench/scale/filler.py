@@ -13,7 +13,7 @@ import os
 import random
 import time
 import zlib
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -206,6 +206,20 @@ class CatalogFiller:
         self._store(writes[:-1], newest_ns, size)
         self._store(writes[-1:], newest_ns, size)
         return ids
+
+    def edit_record(self, bucket: str, key: str, edit: Callable[[Record], Record]) -> None:
+        """Changes the record of an existing object, which must keep its shard files. Usage is not updated."""
+        name = records.catalog_key(bucket, key)
+        for catalog in (drive.catalog for drive in self._drives):
+            register = catalog.load_key_state(name)
+            if register.entries:
+                (entry,) = register.entries
+                edited = records.encode(edit(records.decode(entry.payload.record)))
+                row = row_format.EntryRow(
+                    entry.epoch, entry.payload.base, edited, entry.payload.shard
+                )
+                entries = (RegisterEntry(entry.epoch, entry.decided, row),)
+                catalog.store_key_state(name, KeyRegister(register.highest, entries))
 
     def add_buckets(self, owners: Iterable[tuple[str, str]], *, deleted: bool = False) -> None:
         """Adds a bucket for each (name, account), or what creating and deleting it would leave."""

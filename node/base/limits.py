@@ -62,6 +62,9 @@ BUCKET_NOTIFY_TIMEOUT_S = 4.0  # long enough for an unresponsive node to be decl
 # ---- stripes -------------------------------------------------------------------------------------
 STRIPE_DATA_BYTES = 1 * MIB  # data per stripe, for objects below LARGE_OBJECT_BYTES
 LARGE_STRIPE_DATA_BYTES = 4 * MIB
+LARGE_RECORD_BYTES = 8 * KIB  # about 100 parts; nodes cache such records when clients read them
+SHORT_RANGE_BYTES = 64 * KIB  # such a range of an inline object needs few of its shards
+SHORT_RANGE_LOOKUP_BYTES = 240 * KIB  # most bytes of inline shards that its lookup reads
 INLINE_SHARD_BYTES = 128 * KIB  # shards up to this size are sent with their commit
 UPLOAD_CONCURRENCY = 32  # uploads per node that hold stripe buffers
 TRANSFER_LIMIT_S = 7 * 86400.0  # total limit of a transfer that keeps making progress

@@ -39,6 +39,7 @@ from node.base.model.encryption import (
     SseMethod,
 )
 from node.base.model.objects import Body, BodyDigests, MemoryCredit, ObjectReader
+from node.base.protocol.parts import split_range_by_part
 from node.base.protocol.record import Record
 from node.runtime.interfaces import Rng
 
@@ -236,8 +237,6 @@ class DecryptingReader:
         self.end = sealed.end
         self._ciphertext = sealed
         self._key = key.key
-        seals = base64.b64decode(self.record.system.get(SEALS, ""))
-        self._seals = [seals[at : at + _SEAL_BYTES] for at in range(0, len(seals), _SEAL_BYTES)]
 
     @property
     def min_memory_bytes(self) -> int:
@@ -261,14 +260,13 @@ class DecryptingReader:
 
     def _part_decryptors(self) -> Iterable[tuple[_PartDecryptor, int]]:
         """Yields (decryptor, bytes to read) for each part in the range."""
-        begin = 0
-        sealed = (part for part in self.record.parts if part.size)
-        for part, seal in zip(sealed, self._seals, strict=True):
-            first, past = max(self.start - begin, 0), min(self.end - begin, part.size)
-            if first < past:
-                whole = past - first == part.size
-                yield _PartDecryptor(self._key, seal, first, whole=whole), past - first
-            begin += part.size
+        seals = self.record.system.get(SEALS, "")
+        for each in split_range_by_part(self.record, self.start, self.end):
+            seal, length = _decode_seal(seals, each.ordinal), each.end - each.start
+            yield (
+                _PartDecryptor(self._key, seal, each.start, whole=length == each.part.size),
+                length,
+            )
 
     async def close(self) -> None:
         await self._ciphertext.close()
@@ -297,6 +295,15 @@ class _PartDecryptor:
                     "The data of the object was altered after it was encrypted."
                 ) from error
         return plaintext
+
+
+def _decode_seal(seals: str, ordinal: int) -> bytes:
+    """Returns the nonce and tag of one non-empty part, and decodes only the base64 around them."""
+    group, skipped = divmod(ordinal * _SEAL_BYTES, 3)
+    seal = base64.b64decode(seals[4 * group : 4 * (group + _SEAL_BYTES // 3 + 2)])
+    if len(seal) < skipped + _SEAL_BYTES:
+        raise DataCorrupt("The object has fewer encryption tags than parts.")
+    return seal[skipped : skipped + _SEAL_BYTES]
 
 
 def _to_base64(data: bytes) -> str:

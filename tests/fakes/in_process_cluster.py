@@ -49,6 +49,7 @@ from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import PeerStatus
 from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
 from node.runtime.guard.guard import Guard
+from node.runtime.guard.memory_budget import split_memory_limit
 from node.runtime.guard.policy import PEER_METHODS
 from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
@@ -469,6 +470,7 @@ class FakeNode:
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
+        self.memory = split_memory_limit(512 * MIB)
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)

@@ -13,7 +13,7 @@ from node.base.protocol import drive_ops, read_rules
 from node.base.protocol import register as registers
 from node.base.protocol.read_rules import DriveResponse, ReadOutcome, ReadResult
 from node.base.protocol.register import KeyRegister, RegisterEntry
-from node.cluster.quorum import lookup
+from node.cluster.quorum import lookup_responses
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.wal_flusher import EncodedReply
@@ -105,8 +105,8 @@ _TARGETS: dict[str, tuple[Any, str, Any]] = {
     "base check": (registers, "apply_commit", _commit_unchecked),
     "fence": (DriveStore, "run_catalog_op", _fence_not_stored),
     "sync before ack": (SimSyncer, "reply_after_flush", _answer_unsynced),
-    "decided check": (lookup, "determine_current_version", _newest_is_the_version),
-    "refusal": (lookup, "determine_current_version", _older_will_do),
+    "decided check": (lookup_responses, "determine_current_version", _newest_is_the_version),
+    "refusal": (lookup_responses, "determine_current_version", _older_will_do),
     "predecessors": (registers, "apply_commit", _commit_alone),
     "tombstone floor": (Catalog, "advance_epoch_floor", _keep_floor),
     "taken once": (SupersededEpochs, "add", _forget_at_once),

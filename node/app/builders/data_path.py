@@ -22,6 +22,7 @@ from node.cluster.quorum.key_locks import KeyLocks
 from node.cluster.quorum.local_member import LocalSetMember
 from node.cluster.quorum.lookup import QuorumLookup
 from node.cluster.quorum.quorum_delay import QuorumDelayMeter
+from node.cluster.quorum.record_cache import RecordCache
 from node.cluster.shards.body_writer import BodyWriter
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.state.lock_server import LockServer
@@ -126,7 +127,10 @@ def build_data_path(
     dispatcher, arena, epochs = core.dispatcher, core.arena, siblings.epochs
     # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
     lookup: QuorumLookup = QuorumLookup(
-        cluster, lambda: repairer, core.metrics.quorum.count_hedged_request
+        cluster,
+        lambda: repairer,
+        core.metrics.quorum.count_hedged_request,
+        RecordCache(core.memory.record_cache_bytes),
     )
     sources = ShardStreamFactory(cluster, dispatcher, arena)
     repairer = KeyRepairer(cluster, lookup, sources, dispatcher, arena)

@@ -45,10 +45,15 @@ class DriveFault(enum.StrEnum):
 
 # ---- the commit protocol ---------------------------------------------------------------------------
 class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """Reads a key's stored versions and highest epoch, with inline shards if `inline` is set. Returns KeyState."""
+    """Reads a key's stored versions and highest epoch, with inline shards if `inline` is set. Returns KeyState.
+
+    The last two fields only allow a shorter reply, and 0.3.0 ignores them.
+    """
 
     key: bytes
     inline: bool = False
+    known: bytes = b""  # the id of a record that the sender has (record.identify)
+    max_shard_bytes: int = 0  # larger inline shards are not wanted; 0: no limit
 
 
 class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
@@ -711,7 +716,7 @@ class StoredEntry(msgspec.Struct, array_like=True, frozen=True):
     epoch: bytes
     base: bytes
     decided: bool
-    record: bytes
+    record: bytes  # empty if it is the one of Read.known
     shard: Shard = b""
     bare: bool = False  # stored by a repair without its inline shard
     read_failed: bool = False  # the inline shard was not sent, but may be intact

@@ -7,7 +7,8 @@ needs no new format. A newer format raises `RecordError`; an older one is upgrad
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 import xxhash
@@ -47,6 +48,13 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
         return StripeLayout(self.size, k, self.stripe_bytes, self.piece_bytes)
 
 
+# Parts are decoded as a tuple. A large record that a client reads has node.base.protocol.parts.PackedParts instead.
+if TYPE_CHECKING:
+    Parts = Sequence[Part]
+else:
+    Parts = tuple[Part, ...]
+
+
 class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     """One version of one key.
 
@@ -67,7 +75,7 @@ class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
     size: int = 0
     etag: str = ""
     inline: bool = False
-    parts: tuple[Part, ...] = ()
+    parts: Parts = ()
     headers: dict[str, str] = {}  # content-type and the other stored response headers
     metadata: dict[str, str] = {}  # x-amz-meta-, names without the prefix
     checksums: dict[str, str] = {}  # base64 by algorithm; composite checksums end in -N
@@ -79,7 +87,7 @@ class Record(msgspec.Struct, array_like=True, frozen=True, kw_only=True):
 # Pure upgrades of the MessagePack body from each format to the next. The first format is 1.
 STEPS: dict[int, Callable[[bytes], bytes]] = {}
 
-_encoder = msgspec.msgpack.Encoder()
+_encoder = msgspec.msgpack.Encoder(enc_hook=tuple)  # for PackedParts
 _decoder = msgspec.msgpack.Decoder(Record)
 
 
@@ -87,6 +95,16 @@ def encode(record: Record) -> bytes:
     """Returns the format byte, the MessagePack body and its big-endian XXH3-64."""
     body = bytes((FORMAT,)) + _encoder.encode(record)
     return body + xxhash.xxh3_64_digest(body)
+
+
+def verify_checksum(data: bytes) -> None:
+    if xxhash.xxh3_64_digest(memoryview(data)[:-8]) != data[-8:]:
+        raise RecordError("record fails its checksum")
+
+
+def identify(epoch: bytes, data: bytes) -> bytes:
+    """Returns the id of an encoded record. It includes the checksum, so nothing relies on one content per epoch."""
+    return epoch + data[-8:]
 
 
 def decode(data: bytes) -> Record:
@@ -167,6 +185,10 @@ _OBJECT, _TOMBSTONE = int(RecordKind.OBJECT), int(RecordKind.TOMBSTONE)  # enum 
 def decode_head(data: bytes) -> Record | RecordHead:
     """Decodes the head of a record from a verified row. Raises RecordError."""
     return decode(data) if data[0] != FORMAT else _head_decoder.decode(data[1:-8])
+
+
+def has_inline_shards_above(record: Record | RecordHead, shard_bytes: int) -> bool:
+    return record.inline and record.size > record.k * shard_bytes
 
 
 def usage_contribution(record: Record | RecordHead) -> UsageDelta:

@@ -18,26 +18,20 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Protocol
 
-import msgspec
-
 from node.base.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
-from node.base.limits import HEDGE_CEILING_S
+from node.base.limits import HEDGE_CEILING_S, LARGE_RECORD_BYTES, SHORT_RANGE_LOOKUP_BYTES
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
-from node.base.protocol.read_rules import (
-    DriveResponse,
-    ReadOutcome,
-    ReadResult,
-    ReportedEntry,
-    determine_current_version,
-)
+from node.base.protocol.read_rules import ReadOutcome, ReadResult
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum import lost_votes, messages
 from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
+from node.cluster.quorum.lookup_responses import LookupResponses
 from node.cluster.quorum.placement import check_not_refused
+from node.cluster.quorum.record_cache import RecordCache
 from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots
 
 _highest = attrgetter("highest")
@@ -48,6 +42,25 @@ _BEFORE_FENCE_S = 0.1  # for a commit in flight to reach the other nodes
 _ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
 _MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
 _RETRY_TIMEOUT_S = 1.0  # timeout of each retry
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientRead:
+    """What a GET or HEAD needs from a lookup. Drives may leave out a record that is cached (decision 0084).
+
+    Repair must not use it, because a drive may then respond without reading its row.
+    """
+
+    with_shards: bool
+    is_short_range: bool = (
+        False  # large inline shards are left out; the reader fetches those it needs
+    )
+
+
+READ_METADATA = ClientRead(with_shards=False)
+READ_OBJECT = ClientRead(with_shards=True)
+READ_SHORT_RANGE = ClientRead(with_shards=True, is_short_range=True)
+InlineShards = bool | ClientRead  # whether a lookup collects them
 
 
 @dataclass(slots=True)
@@ -62,6 +75,7 @@ class LookupResult:
     holders: frozenset[int] = frozenset()
     decided: bool = False
     dead: tuple[bytes, ...] = ()
+    omits_shards: bool = False  # see ClientRead.is_short_range
 
     @property
     def highest_epoch(self) -> bytes:
@@ -110,64 +124,6 @@ class InDoubtCompleter(Protocol):
         ...
 
 
-class _Responses(msgspec.Struct):
-    """The drive responses that one lookup has collected."""
-
-    view: SetView
-    key: bytes
-    states: dict[int, drive_ops.KeyState] = {}
-    quorums: dict[bytes, int] = {}
-    encoded: dict[bytes, bytes] = {}
-    decoded: dict[bytes, Record] = {}
-    cleared: dict[int, bytes] = {}  # rule 0 of node.base.protocol.read_rules
-    failures: list[drive_ops.Reply] = []
-
-    def add_replies(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
-        for slot, state in answers:
-            if not isinstance(state, drive_ops.KeyState):
-                self.failures.append(state)
-                continue
-            self.states[slot] = state
-            self.cleared.pop(slot, None)
-            for entry in state.entries:
-                if entry.epoch not in self.quorums:
-                    record = self.decoded[entry.epoch] = records.decode(entry.record)
-                    self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
-                    self.encoded[entry.epoch] = entry.record
-
-    def discard_stale_responses(self, epoch: bytes) -> list[int]:
-        """Applies rule 0: returns the slots to query again, and clears the floors of the others up to `epoch`."""
-        again = [
-            slot
-            for slot, state in self.states.items()
-            if any(entry.epoch <= epoch for entry in state.entries)
-        ]
-        for slot in self.states.keys() - set(again):
-            self.cleared[slot] = max(self.cleared.get(slot, b""), epoch)
-        for slot in again:
-            del self.states[slot]
-        return again
-
-    def determine_read_result(self) -> ReadResult:
-        quorums = self.quorums
-        if not quorums:
-            return ReadResult(ReadOutcome.ABSENT, unanswered=self.view.n - len(self.states))
-        if len(quorums) == 1:
-            # Fast path: nearly always, all drives hold the same committed version.
-            flags = [entry.decided for state in self.states.values() for entry in state.entries]
-            if len(flags) == len(self.states) and any(flags):
-                (epoch,), unanswered = quorums, self.view.n - len(flags)
-                holders = frozenset(self.states)
-                return ReadResult(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
-        answers = {}
-        for slot, state in self.states.items():
-            entries = [
-                ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries
-            ]
-            answers[slot] = DriveResponse(state.highest, state.floor, tuple(entries))
-        return determine_current_version(answers, n=self.view.n, cleared=self.cleared)
-
-
 class QuorumLookup:
     """Performs quorum reads of keys."""
 
@@ -176,7 +132,9 @@ class QuorumLookup:
         cluster: Cluster,
         forwarder: Callable[[], InDoubtCompleter],
         hedged: Callable[[str], None],
+        cache: RecordCache,
     ) -> None:
+        self._cache = cache
         self._cluster = cluster
         self._clock = cluster.clock
         self._took = partial(cluster.latencies.record_latency, RequestKind.READ)
@@ -188,7 +146,7 @@ class QuorumLookup:
         view: SetView,
         key: bytes,
         *,
-        inline: bool = False,
+        inline: InlineShards = False,
         everywhere: bool = False,
         fence: bytes = b"",
         needed: int = 0,
@@ -200,13 +158,19 @@ class QuorumLookup:
         the highest epoch of every responding drive to this epoch, for a conditional write. `needed`: wait for this
         many drives as patiently as for a read quorum.
         """
-        collected, needed = _Responses(view, key), needed or view.read_quorum
+        collected, needed = LookupResponses(view, key), needed or view.read_quorum
         if self._cluster.reachability(view).slots < view.read_quorum:
             raise QuorumLost(
                 f"no read quorum: {self._cluster.reachability(view).slots} of {view.n} drives reachable, "
                 f"{view.read_quorum} needed"
             )
-        request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
+        request: drive_ops.DriveOp
+        if isinstance(inline, ClientRead):
+            request, inline = self._prepare_client_read(collected, inline), inline.with_shards
+        else:
+            request = drive_ops.Read(key, inline)
+        if fence:
+            request = drive_ops.Fence(key, fence)
         op = drive_ops.encode(request)
         if view.is_local:
             if version := await self._query_own_drives(collected, op, needed, inline, deadline):
@@ -234,7 +198,7 @@ class QuorumLookup:
             verdict = collected.determine_read_result()
             if verdict.outcome is ReadOutcome.VERSION:
                 version = self._build_result(collected, verdict)
-                if inline and not self._has_enough_shards(version):
+                if inline and not version.omits_shards and not self._has_enough_shards(version):
                     if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
                         wanted = view.n
                         # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
@@ -280,8 +244,19 @@ class QuorumLookup:
             pause_s = _IN_FLIGHT_PAUSE_S * resolving_rounds if may_wait else 0.0
             await self._resolve_or_await_writer(collected, verdict, forwarded, pause_s, deadline)
 
+    def _prepare_client_read(self, collected: LookupResponses, read: ClientRead) -> drive_ops.Read:
+        view, key, known_id = collected.view, collected.key, b""
+        collected.is_for_client = True
+        if (known := self._cache.entries.get(key)) is not None:
+            collected.known, known_id = known, known.id
+        if read.is_short_range:
+            # The first round queries whole nodes until it has a read quorum.
+            queried = -(-view.read_quorum // view.drives_per_node) * view.drives_per_node
+            collected.max_shard_bytes = SHORT_RANGE_LOOKUP_BYTES // queried
+        return drive_ops.Read(key, read.with_shards, known_id, collected.max_shard_bytes)
+
     async def _query_own_drives(
-        self, collected: _Responses, op: bytes, needed: int, inline: bool, deadline: float
+        self, collected: LookupResponses, op: bytes, needed: int, inline: bool, deadline: float
     ) -> LookupResult | None:
         """The first round for a set without peers, which has no one to hedge to. Returns a version that it settles."""
         (member,) = collected.view.members
@@ -295,7 +270,7 @@ class QuorumLookup:
         if verdict.outcome is not ReadOutcome.VERSION:
             return None
         version = self._build_result(collected, verdict)
-        if inline and not self._has_enough_shards(version):
+        if inline and not version.omits_shards and not self._has_enough_shards(version):
             return None
         self._cluster.check_placement_is_current(version.highest_epoch, collected.view)
         return version
@@ -307,7 +282,7 @@ class QuorumLookup:
 
         Omits keys that need `find`: too few responses, an in-doubt write or a placement change.
         """
-        collected = {key: _Responses(view, key) for key in keys}
+        collected = {key: LookupResponses(view, key) for key in keys}
         await self._query_keys_on_members(
             view, collected, self._cluster.online_members(view), deadline
         )
@@ -326,7 +301,7 @@ class QuorumLookup:
 
         `whole`: return only versions that k drives were seen to hold. `inline`: also collect their inline shards.
         """
-        collected = {key: _Responses(view, key) for key in keys}
+        collected = {key: LookupResponses(view, key) for key in keys}
         members, first, promised = self._cluster.members_by_preference(view), 0, 0
         while first < len(members) and promised < view.read_quorum:
             promised += len(members[first].slots)
@@ -354,7 +329,7 @@ class QuorumLookup:
     async def _query_keys_on_members(
         self,
         view: SetView,
-        collected: Mapping[bytes, _Responses],
+        collected: Mapping[bytes, LookupResponses],
         members: Sequence[SetMember],
         deadline: float,
         *,
@@ -372,7 +347,7 @@ class QuorumLookup:
                 one.add_replies([(slot, state)])
 
     def _build_conclusive_results(
-        self, responses_per_key: Iterable[_Responses]
+        self, responses_per_key: Iterable[LookupResponses]
     ) -> dict[bytes, LookupResult]:
         versions: dict[bytes, LookupResult] = {}
         for collected in responses_per_key:
@@ -395,7 +370,7 @@ class QuorumLookup:
         self, view: SetView, key: bytes, *, fence: bytes = b"", deadline: float
     ) -> dict[int, drive_ops.KeyState]:
         """Returns the raw register states of a key from at least R drives, after any `fence`. Raises QuorumLost."""
-        collected = _Responses(view, key)
+        collected = LookupResponses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key)
         wanted = view.read_quorum
@@ -418,7 +393,7 @@ class QuorumLookup:
         key: bytes,
         former: SetView | None,
         *,
-        inline: bool = False,
+        inline: InlineShards = False,
         deadline: float,
     ) -> LookupResult:
         """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
@@ -459,7 +434,7 @@ class QuorumLookup:
 
     async def _query_members(
         self,
-        collected: _Responses,
+        collected: LookupResponses,
         fan_out: FanOut[str, tuple[bytes, ...] | bytes],
         queue: list[SetMember],
         op: bytes,
@@ -516,7 +491,7 @@ class QuorumLookup:
                 return
 
     @staticmethod
-    def _check_quorum(collected: _Responses) -> None:
+    def _check_quorum(collected: LookupResponses) -> None:
         view = collected.view
         if len(collected.states) < view.read_quorum:
             check_not_refused(collected.failures)
@@ -525,7 +500,7 @@ class QuorumLookup:
             )
 
     async def _retry_unanswered_drives(
-        self, collected: _Responses, op: drive_ops.DriveOp, deadline: float
+        self, collected: LookupResponses, op: drive_ops.DriveOp, deadline: float
     ) -> bool:
         """Queries the drives that did not respond again. Returns whether there were any.
 
@@ -554,16 +529,21 @@ class QuorumLookup:
         items = tuple(zip(member.drives, repeat(op)))
         fan_out.add(member.node, self._cluster.run_drive_ops(member, items, deadline=deadline))
 
-    def _build_result(self, collected: _Responses, verdict: ReadResult) -> LookupResult:
+    def _build_result(self, collected: LookupResponses, verdict: ReadResult) -> LookupResult:
+        record, limit = collected.decoded[verdict.epoch], collected.max_shard_bytes
+        encoded = collected.encoded[verdict.epoch]
+        if collected.known or (len(encoded) >= LARGE_RECORD_BYTES and collected.is_for_client):
+            self._cache.update(collected.key, encoded, record)
         return LookupResult(
             collected.view,
             collected.key,
-            collected.decoded[verdict.epoch],
-            collected.encoded[verdict.epoch],
+            record,
+            encoded,
             collected.states,
             verdict.holders,
             verdict.decided,
             verdict.dead,
+            limit > 0 and records.has_inline_shards_above(record, limit),
         )
 
     @staticmethod
@@ -580,7 +560,7 @@ class QuorumLookup:
 
     async def _query_slots(
         self,
-        collected: _Responses,
+        collected: LookupResponses,
         slots: list[int],
         op: drive_ops.DriveOp,
         deadline: float,
@@ -597,7 +577,7 @@ class QuorumLookup:
 
     async def _retry_without_stragglers(
         self,
-        collected: _Responses,
+        collected: LookupResponses,
         verdict: ReadResult,
         forwarded: set[bytes],
         resolve: bool,
@@ -614,7 +594,7 @@ class QuorumLookup:
 
     async def _resolve_or_await_writer(
         self,
-        collected: _Responses,
+        collected: LookupResponses,
         verdict: ReadResult,
         forwarded: set[bytes],
         pause_s: float,
@@ -631,7 +611,7 @@ class QuorumLookup:
             await self._query_slots(collected, sorted(collected.states), read, deadline)
 
     async def _has_write_advanced(
-        self, collected: _Responses, verdict: ReadResult, deadline: float
+        self, collected: LookupResponses, verdict: ReadResult, deadline: float
     ) -> bool:
         """Pauses, reads the drives again, and returns whether their verdict has changed.
 
@@ -645,7 +625,11 @@ class QuorumLookup:
         return collected.determine_read_result() != verdict
 
     async def resolve_in_doubt(
-        self, collected: _Responses, verdict: ReadResult, forwarded: set[bytes], deadline: float
+        self,
+        collected: LookupResponses,
+        verdict: ReadResult,
+        forwarded: set[bytes],
+        deadline: float,
     ) -> None:
         """Takes one step to resolve `verdict.epoch`; the caller then evaluates again. Raises Undecided if stuck.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from node.base.model.versions import is_object_or_delete_marker
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster, SetView
-from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.lookup import InlineShards, LookupResult, QuorumLookup
 from node.cluster.quorum.placement import find_voting_slots
 
 
@@ -20,7 +20,7 @@ async def find_moving_key(
     key: bytes,
     former: SetView,
     *,
-    inline: bool,
+    inline: InlineShards,
     deadline: float,
 ) -> LookupResult:
     """Like `QuorumLookup.find_in_current_or_previous_set`, but in one round if the hint for the key is right."""
@@ -43,7 +43,7 @@ async def _ask_both_sets(
     view: SetView,
     key: bytes,
     former: SetView,
-    inline: bool,
+    inline: InlineShards,
     deadline: float,
 ) -> LookupResult:
     reading = cluster.spawn_task(lookup.find(former, key, inline=inline, deadline=deadline))

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import mmap
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
 from functools import partial
 
 from erasure.frame import verify_frames
@@ -24,6 +23,7 @@ from erasure.stripe import StripeLayout
 from node.base.errors import HoldfastError, QuorumLost
 from node.base.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
 from node.base.model.objects import MemoryCredit
+from node.base.protocol.parts import PartSlice, split_range_by_part
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
@@ -36,26 +36,6 @@ DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
 QUICK_BYTES = 4 * MIB  # a slow client must take this much
 QUICK_BYTES_PER_S = 4 * MIB  # at this rate to get read-ahead again
 _SKIP_FAILED_STRIPES = 8  # a shard that failed is skipped for this many stripes
-
-
-@dataclass(frozen=True, slots=True)
-class PartSlice:
-    """Bytes [start, end) of one part."""
-
-    part: Part
-    start: int
-    end: int
-
-
-def split_range_by_part(record: Record, start: int, end: int) -> list[PartSlice]:
-    """Returns the slices of parts that make up bytes [start, end) of the object."""
-    found, origin = [], 0
-    for part in record.parts:
-        first, past = max(start - origin, 0), min(end - origin, part.size)
-        if first < past:
-            found.append(PartSlice(part, first, past))
-        origin += part.size
-    return found
 
 
 class _UnlimitedMemory:
@@ -122,7 +102,8 @@ class ShardedObjectReader:
 
     @property
     def min_memory_bytes(self) -> int:
-        largest = max((min(p.size, p.stripe_bytes) for p in self.record.parts), default=0)
+        slices = split_range_by_part(self.record, self.start, self.end)
+        largest = max((min(s.part.size, s.part.stripe_bytes) for s in slices), default=0)
         return -(-largest // self.record.k)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
@@ -356,11 +337,14 @@ def _copy_to_mmap(payload: memoryview) -> memoryview:
 class InMemoryReader:
     """Streams a byte range of an object that is already in memory. Implements ObjectReader."""
 
-    def __init__(self, record: Record, data: bytes | bytearray, start: int, end: int) -> None:
+    def __init__(
+        self, record: Record, data: bytes | bytearray, start: int, end: int, *, origin: int = 0
+    ) -> None:
+        """`data` begins at byte `origin` of the object."""
         self.record = record
         self.start = start
         self.end = end
-        self.data = memoryview(data).toreadonly()[start:end]
+        self.data = memoryview(data).toreadonly()[start - origin : end - origin]
         self.min_memory_bytes = len(data)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:

@@ -4,6 +4,7 @@
   under load (node.base.config.workers).
 - Catalog caches: DRIVE_CACHE_BYTES for each drive, and a share of what the limit has above the recommended minimum.
 - Arena: stripe buffers for uploads, downloads, repair and peers (node.runtime.system.arena).
+- Large records: a cache in each process that serves clients (node.cluster.quorum.record_cache).
 - Requests: all other memory of S3 requests; node.api.s3.admission divides it by request class.
 
 With workers, the main process and each worker have an arena, and the workers share the request memory equally.
@@ -25,6 +26,9 @@ PROCESS_BYTES = 144 * MIB  # an idle node with four drive processes
 ARENA_SHARE = 0.375  # the maximum share of all arenas in what the drives leave
 CACHE_SHARE = 1 / 16  # small, because the page cache also holds the catalogs
 MAX_DRIVE_CACHE_BYTES = 256 * MIB
+RECORD_CACHE_SHARE = 1 / 6  # of what a process has left beyond RESERVED_REQUEST_BYTES
+RESERVED_REQUEST_BYTES = 32 * MIB
+MAX_RECORD_CACHE_BYTES = 256 * MIB
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +38,7 @@ class MemoryBudget:
     arena_bytes: int
     request_bytes: int
     drive_cache_bytes: int
+    record_cache_bytes: int
 
 
 def split_memory_limit(
@@ -52,4 +57,11 @@ def split_memory_limit(
     processes = 1 if workers == 1 else workers + 1
     arena = min(ARENA_BYTES, int(serving * ARENA_SHARE / processes) // MIB * MIB)
     left = serving - PROCESS_BYTES - (processes - 1) * WORKER_BYTES - processes * arena
-    return MemoryBudget(arena_bytes=arena, request_bytes=left // workers, drive_cache_bytes=cache)
+    spare = max(0, left // workers - RESERVED_REQUEST_BYTES)
+    records = min(MAX_RECORD_CACHE_BYTES, int(spare * RECORD_CACHE_SHARE))
+    return MemoryBudget(
+        arena_bytes=arena,
+        request_bytes=left // workers - records,
+        drive_cache_bytes=cache,
+        record_cache_bytes=records,
+    )

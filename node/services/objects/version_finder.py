@@ -17,7 +17,7 @@ from node.base.model.versions import (
 )
 from node.base.protocol import record as records
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
-from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.lookup import InlineShards, LookupResult, QuorumLookup
 from node.services.buckets.listing import KeyLister
 from node.services.objects.migrated_version_ids import MigratedVersionIndex
 from node.services.objects.version_names import (
@@ -36,7 +36,7 @@ class VersionFinder:
         self._source_ids = MigratedVersionIndex(lister)
 
     async def find(
-        self, placed: KeyLocation, version_id: str, *, inline: bool, deadline: float
+        self, placed: KeyLocation, version_id: str, *, inline: InlineShards, deadline: float
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
         previous: bytes | None = None
@@ -58,7 +58,7 @@ class VersionFinder:
         return None  # the key is being overwritten continuously
 
     async def find_noncurrent(
-        self, placed: KeyLocation, version_id: str, *, inline: bool = False, deadline: float
+        self, placed: KeyLocation, version_id: str, *, inline: InlineShards = False, deadline: float
     ) -> LookupResult | None:
         if is_foreign_version_id(version_id):
             return await self._find_by_migration_source_id(placed, version_id, inline, deadline)
@@ -73,7 +73,7 @@ class VersionFinder:
         return found if is_object_or_delete_marker(found.record) else None
 
     async def _find_by_migration_source_id(
-        self, placed: KeyLocation, source_id: str, inline: bool, deadline: float
+        self, placed: KeyLocation, source_id: str, inline: InlineShards, deadline: float
     ) -> LookupResult | None:
         async def at(sort_key: str | None) -> LookupResult | None:
             found = sort_key and await self.find_noncurrent(

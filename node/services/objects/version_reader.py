@@ -20,16 +20,17 @@ from node.base.model.encryption import METHOD
 from node.base.model.objects import ByteRange, ObjectReader
 from node.base.model.versions import AT_SOURCE, client_visible_id
 from node.base.protocol import drive_ops
+from node.base.protocol.parts import find_part
 from node.base.protocol.record import Record, RecordKind, catalog_key
 from node.base.protocol.stub import is_stub
 from node.cluster.quorum.cluster import Cluster
-from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.lookup import InlineShards, LookupResult, QuorumLookup
 from node.cluster.quorum.moving_keys import find_moving_key
 from node.cluster.quorum.placement import (
     wait_for_new_placement,
 )
 from node.cluster.shards.download_streams import ShardStreamFactory
-from node.cluster.shards.inline_reader import read_inline_object
+from node.cluster.shards.inline_reader import read_inline_object, read_inline_range
 from node.cluster.shards.object_reader import InMemoryReader, ShardedObjectReader
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
 from node.services.buckets.registry import BucketRegistry
@@ -66,7 +67,7 @@ class VersionReader:
         self._observer = observer
 
     async def find(
-        self, bucket: str, key: str, version: str = "", *, inline: bool, deadline: float
+        self, bucket: str, key: str, version: str = "", *, inline: InlineShards, deadline: float
     ) -> LookupResult:
         """Returns the current or the given version. Raises NoSuchKey, NoSuchVersion or IsDeleteMarker."""
         view = self._cluster.set_for_key(bucket, key)
@@ -100,7 +101,7 @@ class VersionReader:
         return found
 
     async def _find_version(
-        self, placed: KeyLocation, version: str, inline: bool, deadline: float
+        self, placed: KeyLocation, version: str, inline: InlineShards, deadline: float
     ) -> LookupResult:
         found = await self._finder.find(placed, version, inline=inline, deadline=deadline)
         if found is None or found.record is None:
@@ -158,6 +159,11 @@ class VersionReader:
 
         read_repair = partial(self._queue_read_repair, found)
 
+        if found.omits_shards:
+            data = await read_inline_range(
+                self._cluster, found, start, end, read_repair, deadline=deadline
+            )
+            return InMemoryReader(record, data, start, end, origin=start)
         if record.inline:
             data = await read_inline_object(self._lookup, found, read_repair, deadline=deadline)
             return InMemoryReader(record, data, start, end)
@@ -191,11 +197,9 @@ def resolve_range(
 ) -> tuple[int, int]:
     """Returns (start, exclusive end). Raises InvalidRange if the range is not satisfiable."""
     if part_number is not None:
-        start = 0
-        for part in record.parts:
-            if part.number == part_number:
-                return start, start + part.size
-            start += part.size
+        if (found := find_part(record, part_number)) is not None:
+            start, part = found
+            return start, start + part.size
         raise InvalidPartNumber(ActualPartCount=str(len(record.parts)))
     if byte_range is None:
         return 0, record.size

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from operator import attrgetter
+from typing import NamedTuple
 
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
@@ -34,6 +35,7 @@ from node.storage_engine.errors import DriveError, UnsupportedCatalogError
 from node.storage_engine.segment_files import SegmentDirectory
 
 DRIVE_REGISTERS_KEPT = 2048  # decoded registers cached for the next operation
+DRIVE_SUMMARIES_KEPT = 256  # large rows that a read need not load again; at most 1.2 MiB
 DRIVE_FENCES_KEPT = 4096  # buckets whose fence, or lack of one, is cached
 
 # Reference changes of shard files: (data id, new row, whether a staged file is consumed).
@@ -42,6 +44,15 @@ MAX_KEY_BYTES = 4096
 _UNSYNCED = 1024  # minimum number of marked rows before pruning
 _payload = attrgetter("payload")
 _NOTHING = KeyRegister()  # the register of an unknown key
+
+
+class RowSummary(NamedTuple):
+    """A register row with one entry and no inline shard, in which an id stands for the record."""
+
+    highest: bytes
+    epoch: bytes
+    base: bytes
+    record_id: bytes
 
 
 class Catalog:
@@ -86,6 +97,7 @@ class Catalog:
         self._rows: dict[bytes, bytes | None] = {}
         self._shards: dict[bytes, bytes | None] = {}
         self.cached_registers: dict[bytes, KeyRegister] = {}
+        self.summaries: dict[bytes, RowSummary] = {}  # by key, until its row changes
         self._unsynced: dict[bytes, int] = {}
         self._unsynced_most = _UNSYNCED  # prune durable rows at this size
         self.marked = 0  # the last batch with a marked row
@@ -297,6 +309,7 @@ class Catalog:
         self._unsynced.update(dict.fromkeys(rows, self.marked))
         for key, register in registers.items():
             self.cached_registers.pop(key, None)
+            self.summaries.pop(key, None)
             if self.deleted_runs.runs:
                 self.deleted_runs.exclude(row_format.REGISTER + key)
             row = row_format.make_in_doubt_row_key(key, register.highest)
@@ -309,6 +322,21 @@ class Catalog:
             self.cached_registers.clear()
         self.cached_registers[key] = register
 
+    def summarize_row(self, key: bytes, record_id: bytes) -> RowSummary | None:
+        """Returns the summary of a key's row if its only entry is this record. Repeated calls read nothing."""
+        summary = self.summaries.pop(key, None)
+        if summary is None:
+            data = self.load_register_row(key)
+            if data is None or len(data.entries) != 1 or data.entries[0].shard:
+                return None
+            (row,) = data.entries
+            stored_id = rec.identify(row.epoch, row.record)
+            summary = RowSummary(data.highest, row.epoch, row.base, stored_id)
+            if len(self.summaries) >= DRIVE_SUMMARIES_KEPT:
+                del self.summaries[next(iter(self.summaries))]
+        self.summaries[key] = summary
+        return summary if summary.record_id == record_id else None
+
     def advance_epoch_floor(self, floor: bytes) -> None:
         if floor > self.floor:
             self.floor = floor
@@ -317,6 +345,7 @@ class Catalog:
 
     def store_key_state(self, key: bytes, register: KeyRegister) -> None:
         self.cached_registers.pop(key, None)
+        self.summaries.pop(key, None)
         row = row_format.REGISTER + key
         if self.deleted_runs.runs:
             self.deleted_runs.exclude(row)

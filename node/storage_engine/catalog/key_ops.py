@@ -56,6 +56,10 @@ class KeyOps:
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> OpResult:
         catalog, key = self._catalog, op.key
+        if op.known and key not in catalog.in_doubt and (s := catalog.summarize_row(key, op.known)):
+            entry = drive_ops.StoredEntry(s.epoch, s.base, True, b"")
+            waits = catalog.is_unsynced(row_format.REGISTER + key)
+            return drive_ops.KeyState(s.highest, catalog.floor, (entry,)), waits
         data = catalog.load_register_row(key)
         if data is not None and len(data.entries) == 1 and key not in catalog.in_doubt:
             row = data.entries[0]
@@ -70,13 +74,16 @@ class KeyOps:
         register = KeyRegister() if data is None else catalog.add_commit_flags(key, data)
         if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
-        return self._report_state(key, register, op.inline)
+        return self._report_state(key, register, op.inline, op.max_shard_bytes)
 
-    def _report_state(self, key: bytes, register: KeyRegister, inline: bool) -> OpResult:
+    def _report_state(
+        self, key: bytes, register: KeyRegister, inline: bool, max_shard_bytes: int = 0
+    ) -> OpResult:
         catalog, entries = self._catalog, []
         for entry in register.entries:
             row = entry.payload
-            shard = catalog.read_inline_shard(key, entry) if inline else b""
+            is_unwanted = max_shard_bytes and _has_shard_above(row, max_shard_bytes)
+            shard = catalog.read_inline_shard(key, entry) if inline and not is_unwanted else b""
             bare = row.shard == row_format.SHARD_LOST or (
                 bool(catalog.segments.missing) and catalog.is_in_missing_segment(row.shard)
             )
@@ -430,6 +437,7 @@ class KeyOps:
         after, floor = reg.purge_tombstone(register, catalog.floor, epoch)
         if after is None:
             catalog.delete(row_format.REGISTER + key)
+            catalog.summaries.pop(key, None)
             catalog.mark_unsynced(row_format.REGISTER + key)
             catalog.garbage.record_dropped_entries(key, register.entries)
             catalog.unindex_tombstone(key)
@@ -517,6 +525,10 @@ def _may_use_reserve(key: bytes, mtime_ns: int, register: KeyRegister) -> bool:
     if key.startswith(_SYSTEM_PREFIX):
         return not key.startswith(_UPLOAD_PREFIX)
     return any(mtime_ns <= rec.decode_head(e.payload.record).mtime_ns for e in register.entries)
+
+
+def _has_shard_above(row: row_format.EntryRow, shard_bytes: int) -> bool:
+    return bool(row.shard) and rec.has_inline_shards_above(rec.decode_head(row.record), shard_bytes)
 
 
 def _has_tombstone(entries: tuple[RegisterEntry, ...]) -> bool:

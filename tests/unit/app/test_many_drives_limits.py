@@ -42,7 +42,10 @@ def test_the_default_limit_grows_with_the_drives_and_requests_keep_their_share(
     settings = load(drives, WORKERS=1)
     assert (settings.memory_limit_bytes, settings.warnings) == (limit_mib * MIB, ())
     assert split(settings) == MemoryBudget(
-        arena_bytes=192 * MIB, request_bytes=176 * MIB, drive_cache_bytes=4 * MIB
+        arena_bytes=192 * MIB,
+        request_bytes=152 * MIB,
+        drive_cache_bytes=4 * MIB,
+        record_cache_bytes=24 * MIB,
     )
 
 
@@ -76,7 +79,7 @@ def test_a_limit_that_is_too_small_is_refused_with_one_that_works(
     for limit_mib in (least, advised, 4 * advised):
         budget = split(load(drives, MEMORY_LIMIT=f"{limit_mib}MiB", WORKERS=workers))
         assert budget.request_bytes >= 16 * MIB and budget.arena_bytes >= 48 * MIB
-        serving = workers * (budget.arena_bytes + budget.request_bytes)
+        serving = workers * (budget.arena_bytes + budget.request_bytes + budget.record_cache_bytes)
         assert serving + drives * (28 * MIB + budget.drive_cache_bytes) <= limit_mib * MIB
 
 

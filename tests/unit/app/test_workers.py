@@ -320,6 +320,8 @@ def test_the_memory_of_a_node_is_divided_among_its_workers(count: int) -> None:
         != workers.describe_insufficient_memory(count + 1, limit)
     )
     plan = split_memory_limit(limit, count)
-    whole = (count + 1) * plan.arena_bytes + count * (plan.request_bytes + WORKER_BYTES)
+    whole = (count + 1) * plan.arena_bytes + count * (
+        plan.request_bytes + plan.record_cache_bytes + WORKER_BYTES
+    )
     assert whole <= limit - 144 * MIB
     assert plan.request_bytes >= 32 * MIB and plan.arena_bytes >= 48 * MIB

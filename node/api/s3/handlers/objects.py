@@ -32,6 +32,7 @@ from node.base.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObj
 from node.base.model.replication import REPLICA_HEADER
 from node.base.model.storage_classes import parse_storage_class
 from node.base.model.versions import client_visible_id
+from node.base.protocol.parts import find_part
 from node.base.protocol.record import Record, RecordKind
 from node.services.encryption import check_customer_key
 
@@ -193,7 +194,7 @@ def _part_and_checksum_headers(
         found.append((b"x-amz-mp-parts-count", str(len(record.parts)).encode()))
     if request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
         if part_number is not None and multipart:
-            part = next((part for part in record.parts if part.number == part_number), None)
+            _, part = find_part(record, part_number) or (0, None)
             kind = detect_checksum_type(record.checksums)
             found.extend(checksum_headers(part.checksums if part is not None else {}, kind))
         elif part_number is not None or not partial:
@@ -237,12 +238,9 @@ def part_byte_range(record: Record, part_number: int) -> tuple[int, int]:
     if "-" not in record.etag:
         if part_number == 1:
             return 0, record.size
-    else:
-        start = 0
-        for part in record.parts:
-            if part.number == part_number:
-                return start, start + part.size
-            start += part.size
+    elif (found := find_part(record, part_number)) is not None:
+        start, part = found
+        return start, start + part.size
     raise InvalidPartNumber(ActualPartCount=str(max(1, len(record.parts))))
 
 
