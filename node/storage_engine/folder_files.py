@@ -50,7 +50,7 @@ _SLOT_FOLDER_NAME = re.compile(r"[0-9a-f]{32}")
 # Without parity: a second copy of the catalog's rows, and the originals that a salvage has replaced.
 JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
-FORMAT_VERSION = 4
+FORMAT_VERSION = 5
 # The generated secrets of a single node (node.app.launch.stored_secrets).
 SECRETS_NAME, SPARE_SECRETS_NAME = env_files.SECRETS_NAME, env_files.SPARE_SECRETS_NAME
 JOIN_NAME = "holdfast.env.join"  # node.app.launch.join_record

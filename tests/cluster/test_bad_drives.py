@@ -251,7 +251,7 @@ def test_drive_of_a_newer_format_is_refused_and_left_unchanged(world: DevCluster
     world.stop(1)
     path = world.drive(1, 4)
     kept = (path / "format.json").read_bytes()
-    newer = kept.replace(b'"version": 4', b'"version": 99')
+    newer = kept.replace(b'"version": 5', b'"version": 99')
     assert newer != kept
     (path / "format.json").write_bytes(newer)
     before = {f: f.stat().st_mtime_ns for f in sorted(path.rglob("*"))}

@@ -564,6 +564,7 @@ class InProcessCluster:
         self.drives_per_node = drives
         self.feature_levels = dict.fromkeys(self.names, feature_level)  # from a node's next start
         self.is_upgrade_finalized = True
+        self.uses_piece_checksums = True
         # node count of each pool
         self.pools = pools or (nodes,)
         assert sum(self.pools) == nodes
@@ -660,6 +661,7 @@ class InProcessCluster:
             voters=self._list_voters(),
             sealed=self.sealed,
             is_upgrade_finalized=self.is_upgrade_finalized,
+            uses_piece_checksums=self.uses_piece_checksums,
             **placement,
         )
 

@@ -6,8 +6,8 @@ downgrade must remain possible: the node writes nothing that a version of that l
 
 Levels limit what is stored. Every admitted peer runs 0.3.0 or newer, and understands the messages of level 7.
 
-SEGMENTS changes every drive, so an existing cluster uses it only after `holdfast upgrade finalize`
-(node.cluster.state.upgrade).
+SEGMENTS, LAYOUT and PIECE_CHECKSUMS change every drive, so an existing cluster uses them only after `holdfast upgrade
+finalize` (node.cluster.state.upgrade).
 """
 
 from __future__ import annotations
@@ -33,4 +33,5 @@ PLACEHOLDERS = 8  # records of migrating versions whose data is still at the sou
 LARGE_COLD = 8  # objects above 5 GiB in cold storage
 TWO_WAY_REPLICATION = 8  # rules with ReplicaModifications or DeleteReplication
 STANDBY = 8  # the link to a standby: formats 3 and 4 of the identity document
+PIECE_CHECKSUMS = 8  # shard format 2: format.json version 5
 NEWEST = 8

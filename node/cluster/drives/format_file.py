@@ -41,7 +41,7 @@ MAX_FORMAT_BYTES = 4 * MIB
 _LARGE_LAYOUT_BYTES = MIB // 32
 T = TypeVar("T")
 
-VERSION = 4
+VERSION = 5
 ID_BYTES = 16
 
 
@@ -52,6 +52,14 @@ class FormatError(ConfigError):
 class BootstrapState(enum.StrEnum):
     FORMING = "forming"
     FORMED = "formed"
+
+
+class StepState(enum.StrEnum):
+    """How far a step of `upgrade finalize` is. It never goes back."""
+
+    OFF = "off"
+    STARTING = "starting"
+    STARTED = "started"
 
 
 class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
@@ -130,6 +138,9 @@ class ClusterLayout(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     In a stored layout, `pools` and `weights` never change, and only define the points of keys. `ranges` assigns those
     to `sets`, and `former_ranges` is set during a step. A change runs until it reaches `plan`; cancelling it returns to
     `undo_plan`.
+
+    `piece_checksums` is the step to shard format 2, which new parts use once it has started. Any state but `off` needs
+    version 5 of the file.
     """
 
     cluster_id: str
@@ -158,6 +169,7 @@ class ClusterLayout(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     voters_revision: int = 0
     sealed: int = 0
     history: tuple[tuple[int, str], ...] = ()
+    piece_checksums: StepState = StepState.OFF
     # Only on a drive that is being enrolled: the id of its predecessor, or "" (node.cluster.state.drive_enrollment).
     replaces: str | None = None
     lineage: Lineage = NO_LINEAGE  # of the drive's node; older releases ignore and drop it
@@ -403,6 +415,7 @@ _LAYOUT_FIELDS = (
     "voters_revision",
     "sealed",
     "history",
+    "piece_checksums",
 )
 
 
@@ -464,8 +477,17 @@ def _upgrade_to_v4(old: Json) -> Json:
     return {**old, "version": 4}
 
 
+def _upgrade_to_v5(old: Json) -> Json:
+    return {**old, "version": 5}
+
+
 # Pure upgrades from each version to the next. They must preserve the meaning.
-STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2, 2: _upgrade_to_v3, 3: _upgrade_to_v4}
+STEPS: dict[int, Callable[[Json], Json]] = {
+    1: _upgrade_to_v2,
+    2: _upgrade_to_v3,
+    3: _upgrade_to_v4,
+    4: _upgrade_to_v5,
+}
 
 
 def _downgrade_to_v1(value: Json) -> Json:
@@ -485,6 +507,8 @@ def encode_format(value: ClusterLayout) -> bytes:
         del fields["replaces"]
     if value.lineage == NO_LINEAGE:
         del fields["lineage"]
+    if version < 5:
+        del fields["piece_checksums"]
     if version < 4:
         fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
     if version < 3:
@@ -495,6 +519,8 @@ def encode_format(value: ClusterLayout) -> bytes:
 
 
 def _min_format_version(value: ClusterLayout) -> int:
+    if value.piece_checksums is not StepState.OFF:
+        return 5
     if value.has_layout or value.is_starting_layout:
         return 4
     if value.uses_segments:

@@ -315,6 +315,11 @@ class Cluster:
         """Whether a downgrade is ruled out, so that new stored formats may be used."""
         return self.topology.is_upgrade_finalized
 
+    @property
+    def uses_piece_checksums(self) -> bool:
+        """Whether new parts may use shard format 2. It never becomes False again (node.cluster.state.upgrade)."""
+        return self.topology.uses_piece_checksums
+
     def reachability(self, view: SetView) -> Reachability:
         known, changes = view.reach, self.membership.changes
         if known is None or known[0] != changes or known[1] is not self.topology:

@@ -12,7 +12,7 @@ A node probes drives until it knows a formed cluster:
 Bootstrap writes a format in state `forming` to every drive, and `formed` only when all have it. After a crash in
 the first round no node considers the cluster formed, and the first node continues with the ids already written.
 After a crash in the second round, one formed drive proves that every drive has its format, so each node marks its
-own formed. If every listed node supports segment files, the first format already says that the cluster uses them.
+own formed. The first format already has the steps of `upgrade finalize` that every listed node supports.
 
 An empty drive in a formed cluster is enrolled with a new id only if it is a whole file system, was accepted or
 was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
@@ -35,7 +35,7 @@ from functools import partial
 
 from msgspec.structs import replace as replace_fields
 
-from node.base.config.feature_levels import LAYOUT, SEGMENTS
+from node.base.config.feature_levels import LAYOUT, PIECE_CHECKSUMS, SEGMENTS
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
@@ -46,6 +46,7 @@ from node.cluster.drives.format_file import (
     ClusterLayout,
     FormatError,
     LayoutEdit,
+    StepState,
     new_format,
     new_pool,
 )
@@ -330,6 +331,8 @@ class ClusterBootstrap:
             created=created.isoformat().replace("+00:00", "Z"),
         )
         lowest_level = min(self._get_feature_levels().values())
+        if lowest_level >= PIECE_CHECKSUMS:
+            plan = replace_fields(plan, piece_checksums=StepState.STARTED)
         if lowest_level >= LAYOUT:
             return derive_layout(plan, self._settings.volumes)
         return replace_fields(plan, uses_segments=lowest_level >= SEGMENTS)

@@ -15,7 +15,7 @@ from erasure.key_ranges import POINTS, KeyPoints, Ranges, find_owner, measure_mo
 from erasure.placement import pool_index_for_key, set_index_for_key
 from erasure.sites import default_pool_parity
 from node.base.config.settings import ConfiguredPool, Settings
-from node.cluster.drives.format_file import ClusterLayout
+from node.cluster.drives.format_file import ClusterLayout, StepState
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
@@ -91,6 +91,7 @@ class Topology:
     is_upgrade_finalized: bool = (
         True  # older releases can no longer join (node.cluster.state.upgrade)
     )
+    uses_piece_checksums: bool = False  # new parts may have shard format 2
 
     def set_for_key(self, bucket: str, key: str) -> ErasureSet:
         if self.points:
@@ -212,6 +213,7 @@ def build_topology(settings: Settings, cluster: ClusterLayout) -> Topology:
         voters_revision=layout.voters_revision,
         sealed=layout.sealed,
         is_upgrade_finalized=cluster.uses_segments,
+        uses_piece_checksums=cluster.piece_checksums is StepState.STARTED,
     )
 
 

@@ -238,10 +238,10 @@ def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     assert encode_format(value) == text
     assert value.first_pool.nodes == ("node1:9002", "node2:9002") and value.first_pool.parity == 4
     folder_files.check_format_version(text)
-    newer = text.replace(b'"version": 1', b'"version": 5')
-    with pytest.raises(FormatError, match=r"version 5.*that wrote it"):
+    newer = text.replace(b'"version": 1', b'"version": 6')
+    with pytest.raises(FormatError, match=r"version 6.*that wrote it"):
         decode_format(newer)
-    with pytest.raises(DriveError, match="version 5") as found:
+    with pytest.raises(DriveError, match="version 6") as found:
         folder_files.check_format_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
