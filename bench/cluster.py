@@ -9,6 +9,7 @@ import random
 import secrets
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -31,7 +32,7 @@ MIN_TMPFS_FREE = 6 << 30  # bytes
 NODES = 4
 DRIVES = 4  # per node
 DEV = [sys.executable, "-m", "node.cli", "dev"]
-_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 def make_scratch_dir(*, on_disk: bool = False) -> Path:
@@ -71,11 +72,17 @@ class Cluster(abc.ABC):
     """The processes and files of any system. Nodes are numbered from 1. `with` runs it and then removes `folder`."""
 
     def __init__(
-        self, folder: Path, addresses: list[tuple[str, int]], drives: int = DRIVES
+        self,
+        folder: Path,
+        addresses: list[tuple[str, int]],
+        drives: int = DRIVES,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         self.folder, self.addresses, self.nodes = folder, addresses, len(addresses)
         self.drives = drives  # per node
-        self.endpoints = [f"http://{host}:{port}" for host, port in addresses]
+        self.tls = tls  # for clients, if the nodes serve HTTPS
+        self.scheme = "https" if tls else "http"
+        self.endpoints = [f"{self.scheme}://{host}:{port}" for host, port in addresses]
         # Garage accepts only keys of this form.
         self.access_key, self.secret_key = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
         self.credentials = Credentials(access_key=self.access_key, secret_key=self.secret_key)
@@ -163,7 +170,9 @@ class Cluster(abc.ABC):
 
     def wait_for_page(self, host: str, port: int, path: str) -> None:
         def responds() -> bool:
-            with contextlib.closing(Connection(host, port, timeout_s=10)) as connection:
+            with contextlib.closing(
+                Connection(host, port, timeout_s=10, tls=self.tls)
+            ) as connection:
                 return connection.request("GET", path).status < 400
 
         self.wait_for(f"{host}:{port}{path}", responds)
@@ -191,13 +200,15 @@ class Cluster(abc.ABC):
         return True
 
     def connect(self, node: int = 1, timeout_s: float = REQUEST_TIMEOUT_S) -> S3Client:
-        return S3Client(self.addresses[node - 1], self.credentials, timeout_s=timeout_s)
+        return S3Client(
+            self.addresses[node - 1], self.credentials, timeout_s=timeout_s, tls=self.tls
+        )
 
     def create_bucket(self, name: str, *, versioned: bool = False) -> None:
         with self.connect() as s3:
             s3.request_expecting_status("PUT", f"/{name}")
             if versioned:
-                s3.request_expecting_status("PUT", f"/{name}", [("versioning", "")], _VERSIONING)
+                s3.request_expecting_status("PUT", f"/{name}", [("versioning", "")], VERSIONING)
 
     def list_process_trees(self) -> list[int]:
         return procfs.with_descendants([each.pid for each in self.processes if each.poll() is None])

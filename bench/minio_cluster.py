@@ -39,11 +39,13 @@ def start_minio(cluster: Cluster, **settings: str) -> None:
         "MINIO_BROWSER": "off",
     }
     volumes = [
-        f"http://{host}:{port}{drive}" if cluster.nodes > 1 else str(drive)
+        f"{cluster.scheme}://{host}:{port}{drive}" if cluster.nodes > 1 else str(drive)
         for (host, port), drive in cluster.create_drives()
     ]
     for node, (host, port) in enumerate(cluster.addresses, 1):
         argv = [str(find_minio()), "server", "--address", f"{host}:{port}", *volumes]
+        if cluster.tls:
+            argv.insert(2, f"--certs-dir={cluster.node_folder(node) / 'certs'}")
         cluster.spawn(node, argv, **settings)
     cluster.wait_for_quorum()
 

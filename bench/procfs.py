@@ -110,6 +110,11 @@ def pss_bytes(pids: list[int], kind: str = "") -> int:
     return _sum_of_field(pids, "smaps_rollup", f"Pss_{kind}:" if kind else "Pss:") * 1024
 
 
+def read_bytes(pids: list[int]) -> int:
+    """Returns the bytes that read calls returned to the processes: from files, cached or not, and from sockets."""
+    return _sum_of_field(pids, "io", "rchar:")
+
+
 def written_bytes(pids: list[int]) -> int:
     """Returns the bytes that the processes caused to be written to block devices."""
     return _sum_of_field(pids, "io", "write_bytes:")

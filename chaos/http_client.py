@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import os
 import socket
+import ssl
 import time
 import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from chaos.signer import Query, Signer
@@ -39,10 +41,17 @@ class Connection:
     """One keep-alive connection. `timeout_s` limits each request, including the time to connect."""
 
     def __init__(
-        self, host: str, port: int, *, timeout_s: float, network: Network = nullcontext
+        self,
+        host: str,
+        port: int,
+        *,
+        timeout_s: float,
+        network: Network = nullcontext,
+        tls: ssl.SSLContext | None = None,
+        max_idle_s: float = MAX_IDLE_S,
     ) -> None:
         self.host, self.port, self.timeout_s = host, port, timeout_s
-        self._network = network
+        self._network, self._tls, self._max_idle_s = network, tls, max_idle_s
         self._sock: socket.socket | None = None
         self._used_at = 0.0
 
@@ -51,8 +60,12 @@ class Connection:
             self._sock.close()
             self._sock = None
 
+    def connect(self) -> None:
+        """Opens the connection ahead of a request, unless it is open. Raises OSError."""
+        self._ensure_connected(time.monotonic() + self.timeout_s)
+
     def _ensure_connected(self, deadline: float) -> socket.socket:
-        if self._sock is not None and time.monotonic() - self._used_at > MAX_IDLE_S:
+        if self._sock is not None and time.monotonic() - self._used_at > self._max_idle_s:
             self.close()
         if self._sock is None:
             wait_s = max(0.01, deadline - time.monotonic())
@@ -61,6 +74,10 @@ class Connection:
             self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # A small send buffer keeps the measured progress close to the server's.
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 256 * 1024)
+            if self._tls:
+                plain, self._sock = self._sock, None
+                self._sock = self._tls.wrap_socket(plain, server_hostname=self.host)
+            self._used_at = time.monotonic()
         return self._sock
 
     def request(
@@ -68,13 +85,16 @@ class Connection:
         method: str,
         target: str,
         headers: Mapping[str, str] | None = None,
-        body: bytes | Iterable[bytes] = b"",
+        body: bytes | Iterable[bytes | memoryview] = b"",
         *,
         length: int | None = None,
         on_data: Callable[[bytes], None] | None = None,
         on_sent: Callable[[int], None] | None = None,
     ) -> Response:
         """Sends one request. An iterable body needs its `length` in bytes. Raises TransportError.
+
+        With a Transfer-Encoding header, the caller frames the body and gives no length. With an Expect header, the body
+        is sent only after the server has accepted it.
 
         `on_data` receives a 2xx body in chunks (`Response.body` is then empty). `on_sent` receives the size of each
         chunk that the kernel accepts.
@@ -83,26 +103,34 @@ class Connection:
         chunks = [body] if isinstance(body, bytes) else body
         size = len(body) if isinstance(body, bytes) else length
         lines = [f"{method} {target} HTTP/1.1", f"Host: {self.host}:{self.port}"]
-        lines += [f"{k}: {v}" for k, v in (headers or {}).items()]
-        if size or method in ("PUT", "POST"):
+        headers = headers or {}
+        lines += [f"{k}: {v}" for k, v in headers.items()]
+        if (size or method in ("PUT", "POST")) and "Transfer-Encoding" not in headers:
             lines.append(f"Content-Length: {size}")
         head = "\r\n".join([*lines, "", ""]).encode()
         try:
             sock = self._ensure_connected(deadline)
-            first = head + body if isinstance(body, bytes) and len(body) < 65536 else head
+            waits, received, refused = "Expect" in headers, b"", False
+            first = head
+            if isinstance(body, bytes) and len(body) < 65536 and not waits:
+                first += body
             try:
                 self._send(sock, first, deadline, None)
-                if first is head:
+                if waits:
+                    while b"\r\n" not in received:
+                        received += self._receive(sock, deadline)
+                    refused = not received.startswith(b"HTTP/1.1 100")
+                if first is head and not refused:
                     for chunk in chunks:
                         self._send(sock, chunk, deadline, on_sent)
             except (BrokenPipeError, ConnectionResetError):
                 pass  # the server may have rejected the request early; read its response
-            response = self._read_response(sock, method, deadline, on_data)
+            response = self._read_response(sock, method, deadline, on_data, received)
         except OSError as error:
             self.close()
             raise TransportError(f"{type(error).__name__}: {error}") from error
         self._used_at = time.monotonic()
-        if response.headers.get("connection", "").lower() == "close":
+        if refused or response.headers.get("connection", "").lower() == "close":
             self.close()
         return response
 
@@ -116,7 +144,7 @@ class Connection:
     def _send(
         self,
         sock: socket.socket,
-        data: bytes,
+        data: bytes | memoryview,
         deadline: float,
         on_sent: Callable[[int], None] | None,
     ) -> None:
@@ -128,21 +156,23 @@ class Connection:
             if on_sent:
                 on_sent(sent)
 
+    def _receive(self, sock: socket.socket, deadline: float, limit: int = 262144) -> bytes:
+        self._set_timeout(sock, deadline)
+        data = sock.recv(limit)
+        if not data:
+            raise ConnectionResetError("connection closed before the response was complete")
+        return data
+
     def _read_response(
         self,
         sock: socket.socket,
         method: str,
         deadline: float,
         on_data: Callable[[bytes], None] | None,
+        buffer: bytes,
     ) -> Response:
-        def receive_more(limit: int = 262144) -> bytes:
-            self._set_timeout(sock, deadline)
-            data = sock.recv(limit)
-            if not data:
-                raise ConnectionResetError("connection closed before the response was complete")
-            return data
-
-        status, buffer = 100, b""
+        receive_more = partial(self._receive, sock, deadline)
+        status = 100
         while status == 100:
             while (end := buffer.find(b"\r\n\r\n")) < 0:
                 buffer += receive_more()
@@ -221,9 +251,10 @@ class S3Client:
         *,
         timeout_s: float = 15.0,
         network: Network = nullcontext,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         self.endpoint, self.credentials = endpoint, credentials
-        self.connection = Connection(*endpoint, timeout_s=timeout_s, network=network)
+        self.connection = Connection(*endpoint, timeout_s=timeout_s, network=network, tls=tls)
 
     def __enter__(self) -> S3Client:
         return self

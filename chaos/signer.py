@@ -9,7 +9,7 @@ import hashlib
 import hmac
 import time
 import urllib.parse
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 Query = Iterable[tuple[str, str]]
 UNSIGNED = "UNSIGNED-PAYLOAD"
@@ -39,6 +39,13 @@ class Signer:
         text = f"AWS4-HMAC-SHA256\n{self.date}\n{self.scope}\n{digest}"
         return hmac.digest(self.key, text.encode(), "sha256").hex()
 
+    def sign_chunk(self, previous: str, sha: str) -> str:
+        """Returns the signature of an aws-chunked chunk. The first chunk follows the request's signature."""
+        text = (
+            f"AWS4-HMAC-SHA256-PAYLOAD\n{self.date}\n{self.scope}\n{previous}\n{EMPTY_SHA}\n{sha}"
+        )
+        return hmac.digest(self.key, text.encode(), "sha256").hex()
+
     def presign(self, method: str, host: str, path: str, query: Query = ()) -> str:
         """Returns the request target of a presigned URL that is valid for one day."""
         pairs = [
@@ -54,18 +61,25 @@ class Signer:
         return f"{path}?{text}&X-Amz-Signature={self._compute_signature(canonical)}"
 
     def sign(
-        self, method: str, host: str, path: str, query: Query = (), sha: str = UNSIGNED
+        self,
+        method: str,
+        host: str,
+        path: str,
+        query: Query = (),
+        sha: str = UNSIGNED,
+        headers: Mapping[str, str] | None = None,
     ) -> tuple[str, dict[str, str]]:
-        """Returns the request target and the headers to add. `sha` is the payload's SHA-256."""
+        """Returns the request target and the headers to add.
+
+        `sha` is the payload's SHA-256. `headers` are further ones to sign, with names in lower case.
+        """
         text = canonical_query(query)
-        names = "host;x-amz-content-sha256;x-amz-date"
-        canonical = (
-            f"{method}\n{path}\n{text}\nhost:{host}\nx-amz-content-sha256:{sha}\n"
-            f"x-amz-date:{self.date}\n\n{names}\n{sha}"
-        )
-        return path + (f"?{text}" if text else ""), {
-            "x-amz-content-sha256": sha,
-            "x-amz-date": self.date,
+        added = {**(headers or {}), "x-amz-content-sha256": sha, "x-amz-date": self.date}
+        signed = sorted({"host": host, **added}.items())
+        names = ";".join(name for name, _ in signed)
+        lines = "".join(f"{name}:{value}\n" for name, value in signed)
+        canonical = f"{method}\n{path}\n{text}\n{lines}\n{names}\n{sha}"
+        return path + (f"?{text}" if text else ""), added | {
             "Authorization": f"AWS4-HMAC-SHA256 Credential={self.access_key}/{self.scope}, "
             f"SignedHeaders={names}, Signature={self._compute_signature(canonical)}",
         }

@@ -22,21 +22,36 @@ READ_KEYS = {
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
     name: str
+    title: str = ""  # only the realistic cases have one
     op: str = "put"
     size: int = 0
     connections: int = 0
     signed: bool = False  # the signature covers the SHA-256 of the body
+    tls: bool = False
     target: float | None = None  # highest ratio to MinIO's CPU time
     rate_target: float | None = None  # lowest ratio to MinIO's throughput
     below: tuple[str, ...] = ()  # systems that must need more CPU time
 
     @property
+    def is_realistic(self) -> bool:
+        return bool(self.title)
+
+    @property
     def unit(self) -> str:
         return "MiB" if self.size >= LARGE else "op"
 
+    @property
+    def cost_figure(self) -> str:
+        return "cpu_ms" if self.connections else "idle_percent"
+
+    def count_units(self, operations: int) -> float:
+        return operations * (self.size / MIB if self.unit == "MiB" else 1)
+
 
 IDLE = Case(name="idle")
+RESTING = Case(name="resting")  # idle for so long that Holdfast leaves its drives alone
 IDLE_TARGET_PERCENT = 4.0
+RESTING_TARGET = 0.5  # highest ratio to the release
 LINK_CUT = Case(name="link-cut", size=MIB, connections=3)
 LINK_CUT_TARGET_S = 0.5
 TRANSFERS = (
@@ -72,5 +87,6 @@ CASES = {
     FOUR_DRIVES: tuple(
         replace(case, target=None, rate_target=None) for case in SINGLE_NODE_TRANSFERS
     ),
-    FOUR_NODES: (IDLE, *TRANSFERS, LINK_CUT),  # the cut is last because it leaves repairs behind
+    # The cut is last because it leaves repairs behind.
+    FOUR_NODES: (IDLE, RESTING, *TRANSFERS, LINK_CUT),
 }

@@ -22,6 +22,14 @@ TIMEOUT_S = 60.0
 get_bodies = functools.cache(DistinctBodies)
 
 
+def limit_operations(numbers: Iterator[int], seconds: float, count: int) -> Iterator[int]:
+    """Yields from `numbers` until both `seconds` and `count` are reached."""
+    deadline, started = time.monotonic() + seconds, 0
+    while started < count or time.monotonic() < deadline:
+        started += 1
+        yield next(numbers)
+
+
 class Client:
     def __init__(self, addresses: Sequence[tuple[str, int]], credentials: Credentials) -> None:
         self.addresses, self.credentials = addresses, credentials
@@ -37,10 +45,14 @@ class Client:
 
         def choose_keys() -> Iterator[int]:
             readable = self.stored[case.size][: READ_KEYS[case.size]]
-            deadline = time.monotonic() + seconds
-            while len(used) < count or time.monotonic() < deadline:
-                used.append(next(self._new_keys) if case.op == "put" else random.choice(readable))
-                yield used[-1]
+            keys = (
+                self._new_keys
+                if case.op == "put"
+                else map(random.choice, itertools.repeat(readable))
+            )
+            for key in limit_operations(keys, seconds, count):
+                used.append(key)
+                yield key
 
         bodies = get_bodies(case.size)
         if case.size == MULTIPART:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import abc
 import contextlib
+import datetime
 import os
 import shutil
+import ssl
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -18,6 +20,8 @@ from typing import NamedTuple
 from bench.cluster import DRIVES, NODES, START_TIMEOUT_S, Cluster, ClusterFailed
 from bench.compare.network import ADDRESSES, Network, create_network
 from bench.loop_drives import sync_file_system
+from node.base.config.tls import TlsFiles
+from tests.fakes.certificate_authority import CertAuthority
 
 S3_PORT = 9000
 
@@ -55,12 +59,23 @@ class System(abc.ABC):
 class NetworkCluster(Cluster):
     """A running system whose nodes each have a network namespace."""
 
-    def __init__(self, system: System, layout: Layout, folder: Path, network: Network) -> None:
+    def __init__(
+        self, system: System, layout: Layout, folder: Path, network: Network, *, tls: bool
+    ) -> None:
         self.hosts = {node: ADDRESSES[node] for node in range(1, layout.nodes + 1)}
-        super().__init__(folder, [(host, S3_PORT) for host in self.hosts.values()], layout.drives)
+        addresses = [(host, S3_PORT) for host in self.hosts.values()]
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if tls else None
+        super().__init__(folder, addresses, layout.drives, context)
         self.system, self.network = system, network
         for node in self.hosts:
             self.node_folder(node).mkdir(parents=True)
+        self.certificates: dict[int, TlsFiles] = {}
+        if context:
+            authority = CertAuthority(folder)
+            context.load_verify_locations(authority.ca)
+            for node, host in self.hosts.items():
+                lasts = datetime.timedelta(days=90)
+                self.certificates[node] = authority.files(f"node{node}", lasts=lasts, address=host)
 
     def start(self) -> None:
         self.system.start(self)
@@ -72,12 +87,14 @@ class NetworkCluster(Cluster):
     def is_fully_stored(self, key: str) -> bool:
         return self.system.is_fully_stored(self, key)
 
-    def run(self, *argv: str, stdin: str = "", check: bool = True) -> str:
+    def run(
+        self, *argv: str, stdin: str = "", check: bool = True, env: Mapping[str, str] | None = None
+    ) -> str:
         """Runs an administrative command on the client and returns its output."""
         done = subprocess.run(
             argv,
             cwd=self.folder,
-            env=self.env,
+            env={**self.env, **(env or {})},
             input=stdin,
             text=True,
             capture_output=True,
@@ -100,7 +117,7 @@ def _remove_folder(folder: Path) -> None:
 
 @contextlib.contextmanager
 def start_cluster(
-    system: System, layout: Layout, parent: Path, *, keep: bool = False
+    system: System, layout: Layout, parent: Path, *, keep: bool = False, tls: bool = False
 ) -> Iterator[NetworkCluster]:
     """Runs a new cluster below `parent` in which every node writes to BUCKET. `keep` leaves its data and logs."""
     with contextlib.ExitStack() as cleanup:
@@ -111,7 +128,8 @@ def start_cluster(
         )
         if not keep:
             cleanup.callback(_remove_folder, folder)
-        cluster = NetworkCluster(system, layout, folder, cleanup.enter_context(create_network()))
+        network = cleanup.enter_context(create_network())
+        cluster = NetworkCluster(system, layout, folder, network, tls=tls)
         cleanup.callback(cluster.kill)  # the data is discarded, and a shutdown takes many seconds
         cluster.start()
         cluster.wait_until_writable(probe=os.urandom(4096))

@@ -13,9 +13,16 @@ from pathlib import Path
 
 from bench import cli
 from bench.compare.cluster import System
-from bench.compare.rounds import Results, Runner
+from bench.compare.rounds import BURST_SECONDS, SECONDS, Results, Runner
+from bench.compare.syncs import describe_mount
 from bench.compare.systems import HOLDFAST, Holdfast
-from chaos.lab.linux_helpers import LabError, run_command
+from chaos.lab.linux_helpers import LabError
+
+
+def parse_source_tree(text: str) -> Path:
+    if not Path(text, "node/cli").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} is not a Holdfast source tree")
+    return Path(text).resolve()
 
 
 def build_parser(
@@ -28,8 +35,7 @@ def build_parser(
     add(
         "--seconds",
         type=float,
-        default=2.0,
-        help="how long a case starts requests (default: %(default)s)",
+        help=f"how long a case starts requests (default: {SECONDS:g}, or {BURST_SECONDS:g} side by side)",
     )
     add("--dir", type=Path, default=Path("/var/tmp"), help="for the data (default: %(default)s)")
     add("--keep", action="store_true", help="keep the data and the server logs")
@@ -41,7 +47,9 @@ def build_parser(
     )
     cli.add_settings_option(parser, "--env", "a setting for Holdfast")
     cli.add_settings_option(parser, "--versus", "a setting for Holdfast B")
-    add("--checkout", type=Path, metavar="FOLDER", help="the source tree of Holdfast B")
+    add(
+        "--checkout", type=parse_source_tree, metavar="FOLDER", help="the source tree of Holdfast B"
+    )
     add("--python", metavar="PROGRAM", help="the interpreter of Holdfast B, with the dependencies")
     return parser
 
@@ -49,12 +57,10 @@ def build_parser(
 def parse_options(parser: argparse.ArgumentParser) -> tuple[argparse.Namespace, Runner]:
     """Parses the command line, and exits if it is invalid or this machine cannot run the clusters."""
     args = parser.parse_args()
-    if not 0 < args.seconds < math.inf or (args.rounds is not None and args.rounds < 1):
+    if any(each is not None and not 0 < each < math.inf for each in (args.seconds, args.rounds)):
         parser.error("--rounds and --seconds must be positive")
     if not args.dir.is_dir():
         parser.error(f"--dir: {args.dir} is not a directory")
-    if args.checkout and not (args.checkout / "node/cli").is_dir():
-        parser.error(f"--checkout: {args.checkout} is not a Holdfast source tree")
     if args.python and not shutil.which(args.python):
         parser.error(f"--python: {args.python} is not a program")
     if os.geteuid() != 0 or not shutil.which("ip"):
@@ -73,7 +79,7 @@ def list_holdfast_variants(args: argparse.Namespace) -> list[Holdfast]:
         first,
         name=f"{HOLDFAST} B",
         settings=dict(args.env + args.versus),
-        checkout=(args.checkout or first.checkout).resolve(),
+        checkout=args.checkout or first.checkout,
         # Resolving the symbolic link would leave the virtual environment.
         python=os.path.abspath(str(shutil.which(args.python or first.python))),
     )
@@ -81,13 +87,13 @@ def list_holdfast_variants(args: argparse.Namespace) -> list[Holdfast]:
 
 
 def describe_setup(runner: Runner, systems: Sequence[System]) -> str:
-    mounts = run_command("findmnt", "-n", "-o", "FSTYPE,SOURCE", "-T", str(runner.folder))
-    kind, device = mounts.splitlines()[-1].split(maxsplit=1)
+    kind, device = describe_mount(runner.folder)
     lines = [
         f"Machine: {cli.machine_name()}",
         f"Data of all systems: {kind} on {'memory, not a disk' if kind == 'tmpfs' else device}",
         *(f"{system.name}: {system.describe(runner.layout)}" for system in systems),
-        f"Cases start requests for {runner.seconds:g} s. Figures are the median (lowest to highest) "
+        f"Cases start requests for {runner.seconds or SECONDS:g} s on a system that runs alone, and for "
+        f"{runner.seconds or BURST_SECONDS:g} s side by side. Figures are the median (lowest to highest) "
         "of the rounds without errors; those without a range are from one round.",
     ]
     return "".join(f"- {line}\n" for line in lines) + "\n"

@@ -2,6 +2,7 @@
 
 A case starts on a quiet cluster and is charged until the cluster is quiet again, so work that a system does after its
 response counts for the case that caused it. The idle cost counts while the load runs, but not during that wait.
+After a short burst the wait is short too, because the variation of the idle cost would otherwise hide the burst's cost.
 """
 
 from __future__ import annotations
@@ -10,23 +11,29 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import partial
 
 from bench import procfs
 from bench.cluster import NODES, ClusterFailed
-from bench.compare.cases import IDLE, LARGE, LINK_CUT, READ_KEYS, Case
+from bench.compare.cases import IDLE, LARGE, LINK_CUT, READ_KEYS, RESTING, Case
 from bench.compare.client import Client
 from bench.compare.cluster import NetworkCluster
+from bench.compare.network import CLIENT
+from bench.compare.realistic.client import RealisticClient
+from bench.compare.syncs import count_syncs
 from bench.cpu_breakdown import process_role
-from bench.http_engine import MIB, RunCounters
+from bench.http_engine import RunCounters
 from bench.loop_drives import sync_file_system
 from bench.rounds import Figures
 from bench.s3load import percentiles
 
 QUIET_WINDOW_S = 0.5  # Holdfast's heartbeat interval
 QUIET_MARGIN_CORES = 0.05
-QUIET_TIMEOUT_S = 10.0
+QUIET_WINDOWS = 20  # until a cluster counts as still busy
+BURST_WINDOW_S = 0.05
 STARTED_CORES = 0.5  # a new cluster that uses more is still starting
 IDLE_S, BRIEF_IDLE_S = 5.0, 2.0
+RESTING_AFTER_S = 70.0  # Holdfast's drives rest after a minute without use
 BEFORE_CUT_S, CUT_S = 1.0, 22.0
 
 
@@ -71,6 +78,11 @@ def _summarize_requests(counters: RunCounters) -> Figures:
     }
 
 
+def _require_success(step: str, counters: RunCounters) -> None:
+    if counters.errors:
+        raise ClusterFailed(f"{step} failed: {dict(counters.errors)} {counters.error_sample}")
+
+
 def _compute_foreign_percent(before: procfs.MachineTicks, own_s: float) -> float:
     """Returns the machine's share that went to other programs, kernel threads and the hypervisor since `before`."""
     now = procfs.MachineTicks.now()
@@ -79,21 +91,46 @@ def _compute_foreign_percent(before: procfs.MachineTicks, own_s: float) -> float
 
 
 class Meter:
-    def __init__(self, cluster: NetworkCluster, idle_s: float) -> None:
-        """Measures the idle cost of the new cluster for `idle_s` seconds."""
-        self._cluster = cluster
+    def __init__(
+        self, cluster: NetworkCluster, idle_s: float, *, bursts: bool = False, syncs: bool = False
+    ) -> None:
+        """Measures the idle cost of the new cluster for `idle_s` seconds. `syncs` also counts the syncs of writes."""
+        self._cluster, self._bursts, self._syncs = cluster, bursts, syncs
         self._client = Client(cluster.addresses, cluster.credentials)
-        self._warm: set[tuple[str, int]] = set()
+        self._realistic = RealisticClient(cluster)
+        self._warm: set[object] = set()
+        self._started_at = time.monotonic()
         if not self._wait_until_below(STARTED_CORES):
             raise ClusterFailed("the new cluster stays busy without requests")
         self._idle = self._observe(idle_s)
         self._quiet_cores = 1.25 * self._idle.cores + QUIET_MARGIN_CORES
 
+    def close(self) -> None:
+        self._realistic.close()
+
     def measure(self, case: Case, seconds: float) -> Figures:
-        if case == IDLE:
-            return {"idle_percent": 100 * self._idle.cores, "errors": 0}
-        self._prepare(case)
-        return self._measure_link_cut() if case == LINK_CUT else self._measure_load(case, seconds)
+        """Raises ClusterFailed. RESTING must precede all cases that send requests."""
+        if case in (IDLE, RESTING):
+            return self._measure_idle(case)
+        with self._cluster.network.enter(CLIENT):
+            try:
+                self._prepare(case)
+                if case == LINK_CUT:
+                    return self._measure_link_cut()
+                figures = self._measure_load(case, seconds)
+                if self._syncs and case.op == "put" and not figures["errors"]:
+                    figures["syncs"] = self._count_syncs(case, seconds)
+                self._realistic.verify()
+            except OSError as error:
+                raise ClusterFailed(f"{type(error).__name__}: {error}") from error
+        return figures
+
+    def _measure_idle(self, case: Case) -> Figures:
+        if case == RESTING:
+            time.sleep(max(0.0, self._started_at + RESTING_AFTER_S - time.monotonic()))
+        # Side by side, the same cluster is measured in every round.
+        usage = self._observe(IDLE_S) if self._bursts else self._idle
+        return {"idle_percent": 100 * usage.cores, "errors": 0}
 
     def _read(self) -> Usage:
         cpu_s = procfs.read_cpu_seconds(self._cluster.list_process_trees())
@@ -104,15 +141,32 @@ class Meter:
         time.sleep(seconds)
         return self._read().since(before)
 
-    def _wait_until_below(self, cores: float) -> bool:
-        sync_file_system(self._cluster.folder)
-        windows = range(round(QUIET_TIMEOUT_S / QUIET_WINDOW_S))
-        return any(self._observe(QUIET_WINDOW_S).cores <= cores for _ in windows)
+    def _wait_until_below(self, cores: float, *, briefly: bool = False) -> bool:
+        if not briefly:
+            sync_file_system(self._cluster.folder)
+        window_s = BURST_WINDOW_S if briefly else QUIET_WINDOW_S
+        return any(self._observe(window_s).cores <= cores for _ in range(QUIET_WINDOWS))
+
+    def _run(self, case: Case, *, seconds: float = 0.0, count: int = 0) -> RunCounters:
+        client = self._realistic if case.is_realistic else self._client
+        return client.run(case, seconds=seconds, count=count)
 
     def _prepare(self, case: Case) -> None:
         """Uploads what a case reads, and warms up: MinIO's first PUTs cost far more while its heap grows."""
-        if (case.op, case.size) in self._warm:
+        if case.is_realistic:
+            self._realistic.prepare(case)
+        kind = case.name if case.is_realistic else (case.op, case.size)
+        if kind in self._warm:
             return
+        for step, count in self._plan_warm_up(case):
+            _require_success("preparation", self._run(step, count=count))
+        self._warm.add(kind)
+        self._wait_until_below(self._quiet_cores, briefly=self._bursts)
+
+    def _plan_warm_up(self, case: Case) -> list[tuple[Case, int]]:
+        """Returns cases to run, each with its number of operations."""
+        if case.is_realistic:
+            return [(case, 1 if case.connections == 1 else 8 * case.connections)]
         missing = READ_KEYS[case.size] - len(self._client.stored[case.size])
         every_node = replace(case, connections=max(NODES, case.connections))
         steps = [(replace(every_node, op="put"), missing)]
@@ -123,26 +177,30 @@ class Meter:
             steps = [(every_node, min(missing, NODES))]
         if case.op == "get":
             steps.append((every_node, READ_KEYS[case.size]))
-        for step, count in steps:
-            counters = self._client.run(step, count=count)
-            if counters.errors:
-                raise ClusterFailed(
-                    f"preparation failed: {dict(counters.errors)} {counters.error_sample}"
-                )
-        self._warm.add((case.op, case.size))
-        self._wait_until_below(self._quiet_cores)
+        return steps
+
+    def _count_syncs(self, case: Case, seconds: float) -> float:
+        """Repeats the load, because tracing costs CPU time. Returns the syncs per unit."""
+        load = partial(self._run, case, seconds=seconds, count=1)
+        pids = self._cluster.list_process_trees()
+        syncs, counters = count_syncs(pids, self._cluster.folder, load)
+        _require_success("counting syncs", counters)
+        self._wait_until_below(self._quiet_cores, briefly=self._bursts)
+        return syncs / case.count_units(len(counters.done_at))
 
     def _measure_load(self, case: Case, seconds: float) -> Figures:
+        pids = self._cluster.list_process_trees()
+        read_before = procfs.read_bytes(pids)
         machine, client_s = procfs.MachineTicks.now(), time.process_time()
         start = self._read()
-        counters = self._client.run(case, seconds=seconds, count=1)
+        counters = self._run(case, seconds=seconds, count=1)
         last_response = self._read()
         server_s = last_response.since(start).total_s
         foreign = _compute_foreign_percent(machine, server_s + time.process_time() - client_s)
-        settled = self._wait_until_below(self._quiet_cores)
+        settled = self._wait_until_below(self._quiet_cores, briefly=self._bursts)
         end = self._read()
         figures = _summarize_requests(counters)
-        units = figures["ops"] * (case.size / MIB if case.unit == "MiB" else 1)
+        units = case.count_units(figures["ops"])
         if not units:
             return figures
         load, deferred = last_response.since(start), end.since(last_response).without(self._idle)
@@ -151,6 +209,7 @@ class Meter:
             "net_cpu_ms": end.since(start).without(self._idle).total_s * 1e3 / units,
             "deferred_cpu_ms": deferred.total_s * 1e3 / units,
             "rate": units / load.seconds,
+            "read_kib": (procfs.read_bytes(pids) - read_before) / 1024 / units,
             "seconds": load.seconds,
             "settle_s": deferred.seconds,
             "settled": settled,

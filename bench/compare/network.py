@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from bench.cluster import NODES
 from chaos.lab.linux_helpers import CLONE_NEWNET, LabError, libc, run_command
 
-CLIENT_ADDRESS = "10.99.0.100"
+CLIENT, CLIENT_ADDRESS = 0, "10.99.0.100"
 ADDRESSES = {node: f"10.99.0.{node}" for node in range(1, NODES + 1)}
 _OWN_NAMESPACE = "/proc/thread-self/ns/net"
 
@@ -39,7 +39,7 @@ class Network:
         self._namespaces = namespaces
 
     def enter(self, node: int) -> contextlib.AbstractContextManager[None]:
-        """Processes that are started within the block run on the node."""
+        """Sockets, threads and processes that are created within the block are on the node, or on the CLIENT."""
         return _enter(self._namespaces[node])
 
     def set_connected(self, node: int, connected: bool) -> None:
@@ -58,7 +58,7 @@ def create_network() -> Iterator[Network]:
             f"address add {CLIENT_ADDRESS}/24 dev br0",
             "link set br0 up",
         )
-        namespaces = {}
+        namespaces = {CLIENT: handles.enter_context(open(_OWN_NAMESPACE)).fileno()}
         for node, address in ADDRESSES.items():
             with _enter(None):
                 namespaces[node] = handles.enter_context(open(_OWN_NAMESPACE)).fileno()

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from bench.compare.cases import (
     IDLE,
     IDLE_TARGET_PERCENT,
     LINK_CUT,
     LINK_CUT_TARGET_S,
+    RESTING,
+    RESTING_TARGET,
     Case,
 )
-from bench.compare.meter import CUT_S
-from bench.compare.rounds import Results, format_spread
-from bench.compare.systems import FLOOR, HOLDFAST, MINIO
+from bench.compare.meter import CUT_S, RESTING_AFTER_S
+from bench.compare.rounds import NOISE, Results, format_number, format_spread
+from bench.compare.systems import FLOOR, HOLDFAST, MINIO, RELEASE
 
 
 def format_table(title: str, head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -50,37 +53,91 @@ def judge_rate(results: Results, case: Case, system: str) -> str:
     return f"{case.rate_target:g}: {judge(ratios, case.rate_target, errors, at_least=True)}"
 
 
-def _format_transfers(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
-    systems = [name for name in systems if any(results.select(case.name, name) for case in cases)]
-    own = [name for name in systems if name.startswith(HOLDFAST)]
-    pairs = [(name, MINIO) for name in (*own, FLOOR) if {name, MINIO} <= set(systems)]
+def _list_pairs(systems: Sequence[str]) -> list[tuple[str, str]]:
+    """Returns the ratios to report, each as its numerator and denominator."""
+    own = [name for name in systems if name.startswith(HOLDFAST) and name != RELEASE]
+    pairs = [(name, MINIO) for name in (*own, FLOOR)] + [(name, RELEASE) for name in own[:1]]
     pairs += [(name, own[0]) for name in own[1:]]
-    costs: list[list[str]] = []
-    rates: list[list[str]] = []
-    for case in cases:
-        if not any(results.select(case.name, name) for name in systems):
-            continue
-        for rows, figure, unit, verdict in (
-            (costs, "cpu_ms", f"ms/{case.unit}", judge_case),
-            (rates, "rate", f"{case.unit}/s", judge_rate),
-        ):
-            values = [results.list_values(case.name, name, figure) for name in systems]
-            values += [results.list_ratios(case.name, *pair, figure) for pair in pairs]
-            verdicts = [verdict(results, case, name) for name in own[:1]]
-            rows.append([case.name, unit, *map(format_spread, values), *verdicts])
-    head = ["case", "unit", *systems]
-    more = [*(" / ".join(pair) for pair in pairs), *(f"target for {name}" for name in own[:1])]
-    text = format_table("Server CPU:", head + more, costs)
-    return text + format_table("Throughput, with the client on the same cores:", head + more, rates)
+    return [pair for pair in pairs if set(pair) <= set(systems)]
 
 
-def _format_idle(results: Results, systems: Sequence[str]) -> str:
-    rows = []
+def _format_figure(
+    results: Results,
+    systems: Sequence[str],
+    cases: Sequence[Case],
+    title: str,
+    figure: str,
+    unit: str,
+    verdict: Callable[[Results, Case, str], str] | None = None,
+) -> str:
+    """Returns a table of one figure, with ratios and targets if there is a `verdict`. `unit` is a format string."""
+    cases = [case for case in cases if any(results.select(case.name, name) for name in systems)]
+    systems = [name for name in systems if any(results.select(case.name, name) for case in cases)]
+    columns = {"case": [case.name for case in cases]}
+    if any(case.is_realistic for case in cases):
+        columns["request"] = [case.title for case in cases]
+        columns["connections"] = [str(case.connections) for case in cases]
+    else:
+        columns["unit"] = [unit.format(case.unit) for case in cases]
     for name in systems:
-        if values := results.list_values(IDLE.name, name, "idle_percent"):
-            verdict = f"{IDLE_TARGET_PERCENT:g}: {judge(values, IDLE_TARGET_PERCENT, 0)}"
-            rows.append([name, format_spread(values), verdict if name.startswith(HOLDFAST) else ""])
-    return format_table("A new, idle cluster:", ["system", "% of a core", "target"], rows)
+        columns[name] = [format_spread(results.list_values(c.name, name, figure)) for c in cases]
+    if verdict:
+        for pair in _list_pairs(systems):
+            ratios = (results.list_ratios(case.name, *pair, figure) for case in cases)
+            columns[" / ".join(pair)] = list(map(format_spread, ratios))
+        for name in [name for name in systems if name.startswith(HOLDFAST) and name != RELEASE][:1]:
+            if any(verdicts := [verdict(results, case, name) for case in cases]):
+                columns[f"target for {name}"] = verdicts
+    return format_table(title, list(columns), list(zip(*columns.values(), strict=True)))
+
+
+def _format_requests(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
+    """The cases are either all realistic or all transfers."""
+    is_realistic = any(case.is_realistic for case in cases)
+    table = partial(_format_figure, results, systems)
+    cost, rate = (" in ms per request", " in requests per second") if is_realistic else ("", "")
+    text = table(cases, f"Server CPU{cost}:", "cpu_ms", "ms/{}", judge_case)
+    title = f"Throughput{rate}, with the client on the same cores:"
+    text += table(cases, title, "rate", "{}/s", judge_rate)
+    if is_realistic:
+        title = "KiB per request that the servers read from files and sockets:"
+        text += table(cases, title, "read_kib", "KiB/{}")
+    counted = {row["case"] for row in results.rows if "syncs" in row}
+    writes = [case for case in cases if case.name in counted]
+    return text + table(writes, f"Syncs{' per request' * is_realistic}:", "syncs", "syncs/{}")
+
+
+def _format_idle(results: Results, systems: Sequence[str], case: Case, title: str) -> str:
+    rows, figure = [], case.cost_figure
+    for name in systems:
+        if values := results.list_values(case.name, name, figure):
+            is_own = name.startswith(HOLDFAST) and name != RELEASE
+            ratios = results.list_ratios(case.name, name, RELEASE, figure) if is_own else []
+            verdict = ""
+            if is_own and case == IDLE:
+                verdict = f"{IDLE_TARGET_PERCENT:g} %: {judge(values, IDLE_TARGET_PERCENT, 0)}"
+            elif ratios:
+                verdict = f"ratio {RESTING_TARGET:g}: {judge(ratios, RESTING_TARGET, 0)}"
+            ratio = [format_spread(ratios)] * (RELEASE in systems)
+            rows.append([name, format_spread(values), *ratio, verdict])
+    head = ["system", "% of a core", *[f"ratio to {RELEASE}"] * (RELEASE in systems), "target"]
+    return format_table(title, head, rows)
+
+
+def format_regressions(results: Results, cases: Sequence[Case]) -> str:
+    """Names the cases in which Holdfast needs more CPU time than the release."""
+    ratios = {
+        case: results.list_ratios(case.name, HOLDFAST, RELEASE, case.cost_figure) for case in cases
+    }
+    if not any(ratios.values()):
+        return ""
+    slower = [
+        f"{case.name} {format_spread(ratios[case])}"
+        for case in cases
+        if results.is_slower(case, HOLDFAST, RELEASE)
+    ]
+    rule = f"a median CPU ratio above {format_number(NOISE)}, and three of four rounds above 1"
+    return f"Slower than {RELEASE} ({rule}): {', '.join(slower) or 'no case'}.\n\n"
 
 
 def _format_link_cut(results: Results, systems: Sequence[str]) -> str:
@@ -116,10 +173,13 @@ def format_problems(results: Results) -> str:
 
 
 def format_comparison(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
-    transfers = [case for case in cases if case not in (IDLE, LINK_CUT)]
+    loads = [case for case in cases if case not in (IDLE, RESTING, LINK_CUT)]
     return (
-        _format_transfers(results, systems, transfers)
-        + _format_idle(results, systems)
+        _format_requests(results, systems, [case for case in loads if not case.is_realistic])
+        + _format_requests(results, systems, [case for case in loads if case.is_realistic])
+        + _format_idle(results, systems, IDLE, "A new, idle cluster:")
+        + _format_idle(results, systems, RESTING, f"After {RESTING_AFTER_S:g} s without requests:")
+        + format_regressions(results, cases)
         + _format_link_cut(results, systems)
         + format_problems(results)
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import secrets
 import shutil
@@ -17,7 +18,11 @@ from chaos.lab.linux_helpers import run_command
 
 CONSOLE_PORT, PEER_PORT = S3_PORT + 1, S3_PORT + 2
 HOLDFAST, MINIO, GARAGE, SEAWEEDFS = "Holdfast", "MinIO", "Garage", "SeaweedFS"
-FLOOR = "Floor"
+FLOOR, RELEASE = "Floor", f"{HOLDFAST} 0.3.0"
+
+
+def _list_root_settings(cluster: NetworkCluster) -> dict[str, str]:
+    return {"HOLDFAST_ROOT_USER": cluster.access_key, "HOLDFAST_ROOT_PASSWORD": cluster.secret_key}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,6 +31,8 @@ class Holdfast(System):
     checkout: Path = ROOT
     python: str = sys.executable
     settings: dict[str, str] = field(default_factory=dict)
+    commit: str = ""  # of a checkout that is no git repository
+    code: str = ""  # K+M, to replace the default after the start
 
     def with_workers(self, count: int) -> Holdfast:
         """Returns this system with `count` workers per node. With one, the main process serves the clients."""
@@ -44,10 +51,11 @@ class Holdfast(System):
 
     def describe(self, layout: Layout) -> str:
         git = ("git", "-C", str(self.checkout), "describe", "--always", "--dirty")
-        commit = run_command(*git, check=False).strip() if shutil.which("git") else ""
+        commit = self.commit or (shutil.which("git") and run_command(*git, check=False).strip())
         python = run_command(self.python, "--version").strip()
         settings = " ".join(map("=".join, self._list_settings(layout.nodes).items()))
-        return f"{commit or 'unknown commit'} on {python}; {settings or 'default settings'}"
+        code = f"; then `holdfast layout set {self.code}`" if self.code else ""
+        return f"{commit or 'unknown commit'} on {python}; {settings or 'default settings'}{code}"
 
     def start(self, cluster: NetworkCluster) -> None:
         volumes = [
@@ -57,8 +65,7 @@ class Holdfast(System):
         shared = {
             "PYTHONPATH": str(self.checkout),
             "HOLDFAST_VOLUMES": " ".join(volumes),
-            "HOLDFAST_ROOT_USER": cluster.credentials.access_key,
-            "HOLDFAST_ROOT_PASSWORD": cluster.credentials.secret_key,
+            **_list_root_settings(cluster),
             "HOLDFAST_CLUSTER_SECRET": secrets.token_hex(32),
             "HOLDFAST_S3_LISTEN": f"0.0.0.0:{S3_PORT}",
             "HOLDFAST_CONSOLE_LISTEN": f"0.0.0.0:{CONSOLE_PORT}",
@@ -67,9 +74,29 @@ class Holdfast(System):
         }
         for node, address in cluster.hosts.items():
             own = {"HOLDFAST_NODE": f"{address}:{PEER_PORT}"} if cluster.nodes > 1 else {}
+            if files := cluster.certificates.get(node):
+                own |= {
+                    "HOLDFAST_TLS_CERTIFICATE": files.certificate,
+                    "HOLDFAST_TLS_KEY": files.key,
+                }
+                if cluster.nodes > 1:  # MinIO's nodes also use TLS between them
+                    own["HOLDFAST_TLS_CA"] = str(files.ca)
             cluster.spawn(node, [self.python, "-m", "node.cli", "server"], **shared, **own)
         cluster.wait_for_quorum()
         load_consoles(cluster)
+        if self.code:
+            self._set_code(cluster)
+
+    def _set_code(self, cluster: NetworkCluster) -> None:
+        env = {
+            "PYTHONPATH": str(self.checkout),
+            "HOLDFAST_ENDPOINT": cluster.endpoints[0],
+            **_list_root_settings(cluster),
+        }
+        if files := cluster.certificates.get(1):
+            env["HOLDFAST_TLS_CA"] = str(files.ca)
+        command = ("layout", "set", self.code, "--weaker", "--yes", "--wait")
+        cluster.run(self.python, "-m", "node.cli", *command, env=env)
 
 
 class Floor(System):
@@ -113,7 +140,17 @@ class Minio(Peer):
     summary = "EC:{parity}, every write synced"
 
     def start(self, cluster: NetworkCluster) -> None:
-        start_minio(cluster, MINIO_CI_CD="1")  # accepts drives on the root file system
+        for node, files in cluster.certificates.items():
+            folder = cluster.node_folder(node) / "certs"
+            (folder / "CAs").mkdir(parents=True)
+            shutil.copy(files.certificate, folder / "public.crt")
+            shutil.copy(files.key, folder / "private.key")
+            shutil.copy(str(files.ca), folder / "CAs")
+        start_minio(
+            cluster,
+            MINIO_CI_CD="1",  # accepts drives on the root file system
+            MINIO_KMS_SECRET_KEY=f"bench:{base64.b64encode(secrets.token_bytes(32)).decode()}",
+        )
 
     def is_fully_stored(self, cluster: NetworkCluster, key: str) -> bool:
         return is_on_every_drive(cluster, key)

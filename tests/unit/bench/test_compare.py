@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+from pathlib import Path
+
 import pytest
 
 from bench.cluster import ClusterFailed
+from bench.compare import rounds
 from bench.compare.cases import Case
 from bench.compare.cli_transfers import ComparingFile
 from bench.compare.meter import Usage
 from bench.compare.projection import compute_limits, compute_share
-from bench.compare.report import judge_case, judge_rate
-from bench.compare.rounds import Results, format_spread
+from bench.compare.report import format_comparison, format_regressions, judge_case, judge_rate
+from bench.compare.rounds import Results, Runner, format_spread
+from bench.compare.systems import HOLDFAST, RELEASE, Holdfast
 from bench.http_engine import MIB, DistinctBodies
 from bench.rounds import interleave
 
@@ -29,8 +34,8 @@ def build_results(**cpu_ms: list[float | None]) -> Results:
                 "cpu_ms": ms,
                 "errors": int(ms is None),
             }
-            for system, rounds in cpu_ms.items()
-            for number, ms in enumerate(rounds)
+            for system, values in cpu_ms.items()
+            for number, ms in enumerate(values)
         ]
     )
 
@@ -77,6 +82,54 @@ def test_throughput_must_reach_its_target() -> None:
         row["rate"] = 1 / row["cpu_ms"]
     verdicts = [judge_rate(results, Case(name="put", rate_target=0.8), n) for n in ("Fast", "Slow")]
     assert verdicts == ["0.8: met", "0.8: missed"]
+
+
+@pytest.mark.parametrize(
+    ("cpu_ms", "named"),
+    [
+        ([11, 12, 11, 9, 11], "put 1.1 (0.9 to 1.2)"),
+        ([10.4] * 5, "no case"),  # within the noise
+        ([13, 9, 13, 9, 13], "no case"),  # the rounds disagree
+    ],
+)
+def test_a_case_is_slower_than_the_release_only_beyond_the_noise(cpu_ms: list, named: str) -> None:
+    results = build_results(**{HOLDFAST: cpu_ms, RELEASE: [10] * 5})
+    assert format_regressions(results, [Case(name="put", connections=1)]).endswith(
+        f": {named}.\n\n"
+    )
+
+
+def test_side_by_side_repeats_a_slower_case_and_survives_a_failed_start(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def start_cluster(system, *_args, tls, **_options):
+        if system.name == "Broken":
+            raise ClusterFailed("no start")
+        return contextlib.nullcontext((system.name, tls))
+
+    class FakeMeter:
+        def __init__(self, cluster, **_options):
+            self.system, self.tls = cluster
+
+        def measure(self, case, _seconds):
+            assert case.tls == self.tls
+            cpu_ms = 2 if self.tls and self.system == HOLDFAST else 1
+            return {"cpu_ms": cpu_ms, "foreign_percent": 0, "errors": 0}
+
+        def close(self):
+            pass
+
+    monkeypatch.setattr(rounds, "start_cluster", start_cluster)
+    monkeypatch.setattr(rounds, "Meter", FakeMeter)
+    names = [HOLDFAST, RELEASE, "Broken"]
+    cases = [Case(name=n, title="GET", connections=1, tls=n == "tls") for n in ("tls", "plain")]
+    plan = [(Holdfast(name=name), cases) for name in names]
+    Runner(folder=tmp_path).run_side_by_side(results := Results(), plan, 3)
+    counts = [len(results.select(case.name, name)) for case in cases for name in names]
+    assert counts == [6, 6, 3, 3, 3, 3] and results.count_errors("plain", "Broken") == 3
+    report = format_comparison(results, names, cases)
+    assert "| tls | GET | 1 | 2 (2 to 2) | 1 (1 to 1) |  | 2 (2 to 2) |" in report
+    assert "): tls 2 (2 to 2)." in report
 
 
 def test_each_system_goes_first_in_turn() -> None:

@@ -1,0 +1,1 @@
+"""The requests that applications send: ranges, users with policies, versions, copies, encryption and HTTPS."""
