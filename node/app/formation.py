@@ -76,10 +76,11 @@ class ClusterFormation:
             members=core.membership,
             drives=core.dispatcher,
             exchange_handshakes=self.shake_hands,
-            choose_first_layout=self.agreement.choose_first_layout,
+            agreement=self.agreement,
             clock=core.clock,
             log=get_logger("holdfast.upgrade"),
         )
+        core.membership.find_peer_refusal = self.upgrade.find_peer_refusal
 
     def _list_vote_drives(self) -> dict[str, int]:
         return {f.format.drive_id: f.drive for f in self.bootstrap.local if f.format}

@@ -81,6 +81,7 @@ def build_main_process_jobs(
         await node.formation.drives.review()
         node.formation.upgrade.switch_local_drives()
         await maintenance.returned_drives.review()
+        await node.formation.upgrade.resume()
 
     def has_settings() -> bool:
         """Whether the node has read which jobs are paused."""

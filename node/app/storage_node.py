@@ -59,7 +59,7 @@ from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.probes import is_probe
 from node.cluster.rpc.server import CallContext
-from node.cluster.state.heartbeat_fields import LEVEL, LISTED
+from node.cluster.state.heartbeat_fields import FORMAT, LEVEL, LISTED
 from node.cluster.state.peer_directory import PeerDirectory, PeerTable
 from node.cluster.state.topology import build_topology
 from node.runtime.interfaces import InboundPeerStream
@@ -71,6 +71,7 @@ from node.services.events import event_feed
 from node.services.events.event_feed import EventFeed, EventFilter
 from node.services.events.event_listeners import EventListeners
 from node.services.identity.service import derive_node_keks
+from node.storage_engine.folder_files import FORMAT_VERSION
 
 
 class StaleIncarnationError(HoldfastError):
@@ -179,6 +180,7 @@ class Node:
         if settings.workers_on_demand:
             membership.main_data_port = self.peer_server.data_port
         membership.set_heartbeat_value(LEVEL, settings.feature_level)
+        membership.set_heartbeat_value(FORMAT, FORMAT_VERSION)
         membership.set_heartbeat_value(LISTED, volume_list_hash(settings.volume_list))
         await self._discovery.check_before_start()
         self._workers.start()

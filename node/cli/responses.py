@@ -219,6 +219,8 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     unconverted_bytes: int = 0
     layout: str | None = None
     layout_blockers: tuple[str, ...] = ()
+    piece_checksums: str | None = None
+    piece_checksum_blockers: tuple[str, ...] = ()
 
 
 class DriveRebuild(Struct, frozen=True, kw_only=True):

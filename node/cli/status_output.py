@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from node.base.model.quantities import format_count, format_duration, format_size
 from node.base.model.redundancy import describe_current_redundancy
@@ -192,25 +192,50 @@ def _format_lifecycle(lifecycle: responses.LifecycleStatus) -> str:
 
 
 def _is_complete(upgrade: responses.Upgrade) -> bool:
-    is_due = upgrade.blockers or upgrade.unconverted_bytes or upgrade.layout in ("off", "starting")
+    is_due = upgrade.blockers or upgrade.unconverted_bytes or _has_later_step(upgrade)
     return bool(upgrade.finalized and not is_due)
+
+
+def _has_later_step(upgrade: responses.Upgrade) -> bool:
+    """An older node reports None for the steps that it lacks."""
+    return not {upgrade.layout, upgrade.piece_checksums} <= {"started", None}
 
 
 def format_upgrade_status(upgrade: responses.Upgrade) -> list[str]:
     """Returns a line for each step in a response of GET /admin/v1/upgrade."""
-    lines = [_format_segments_step(upgrade)]
-    blockers = ", ".join(upgrade.layout_blockers)
-    if upgrade.layout == "starting":
-        lines.append("The stored layout is starting" + (f", but {blockers}." if blockers else "."))
-    elif upgrade.layout == "off":
-        lines.append(
-            "The stored layout, which adding and removing drives needs, is not started. "
-            "When you need no downgrade to 0.2.0, run `holdfast upgrade finalize`"
+    return [
+        _format_segments_step(upgrade),
+        *_format_step(
+            "The stored layout",
+            "which adding and removing drives needs",
+            "0.2.0",
+            upgrade.layout,
+            upgrade.layout_blockers,
+        ),
+        *_format_step(
+            "The shard format with piece checksums",
+            "in which short ranges of objects written afterwards read less from the drives",
+            "0.3.0",
+            upgrade.piece_checksums,
+            upgrade.piece_checksum_blockers,
+        ),
+    ]
+
+
+def _format_step(
+    name: str, benefit: str, last_release: str, state: str | None, reasons: Sequence[str]
+) -> Iterator[str]:
+    blockers = ", ".join(reasons)
+    if state == "starting":
+        yield f"{name} is starting" + (f", but {blockers}." if blockers else ".")
+    elif state == "off":
+        yield (
+            f"{name}, {benefit}, is not started. "
+            f"When you need no downgrade to {last_release}, run `holdfast upgrade finalize`"
             + (f". It cannot start while {blockers}" if blockers else "")
             + (": upgrade, or unset HOLDFAST_FEATURE_LEVEL" if "feature level" in blockers else "")
             + "."
         )
-    return lines
 
 
 def _format_segments_step(upgrade: responses.Upgrade) -> str:
@@ -226,7 +251,7 @@ def _format_segments_step(upgrade: responses.Upgrade) -> str:
             "The upgrade is not finalized, so you can still downgrade. "
             "When you no longer need that, run `holdfast upgrade finalize`."
         )
-    state = "partly finalized" if upgrade.layout in ("off", "starting") else "finalized"
+    state = "partly finalized" if _has_later_step(upgrade) else "finalized"
     if left := upgrade.unconverted_bytes:
         return (
             f"The upgrade is {state}. The drives are being converted in the background: "

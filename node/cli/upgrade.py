@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
@@ -16,6 +17,10 @@ from node.cli.terminal_output import print_line
 _WARNING = (
     "Finalizing is irreversible: the drives are converted to a format that older versions cannot "
     "read, so a downgrade will no longer be possible."
+)
+_PIECE_CHECKSUMS_WARNING = (
+    "That includes 0.3.0. In return, short ranges of objects written afterwards read less from the "
+    "drives. Existing objects are not rewritten."
 )
 
 
@@ -34,28 +39,35 @@ def _finalize_upgrade(
 ) -> None:
     """Turn on the new version's features, which rules out a downgrade.
 
-    It cannot be undone. It starts the stored layout, which adding and removing drives needs, and converts the drives to
-    the new format in the background.
+    It cannot be undone. It takes the steps that the store still lacks: segment files (feature level 5), to which the
+    drives are converted in the background; the stored layout (7), which adding and removing drives needs; and piece
+    checksums (8), with which short ranges of objects written afterwards read less. The last rules out 0.3.0.
 
-    Every node must be online and run this version, without a lower HOLDFAST_FEATURE_LEVEL. While a node is at
-    level 5 or 6, only the drives are converted; run it again later for the layout.
+    Every node must be online. A step waits until every node runs a version with its level, without a lower
+    HOLDFAST_FEATURE_LEVEL; run the command again then.
     """
     if not yes:
         before = api.fetch(responses.Upgrade, "GET", "/upgrade")
-        can_start_layout = before.layout == "off" and not before.layout_blockers
-        if (before.finalized or before.blockers) and not can_start_layout:
-            is_refused = _is_refused(before)
+        blockers = _list_blockers_of_next_step(before)
+        if blockers is None or blockers:
+            # As the node responds to --yes: a later step that a feature level rules out is not due.
+            is_held = any("feature level" in each for each in blockers or ())
+            is_refused = bool(blockers) and not (before.finalized and is_held)
             _print_steps(before, err=is_refused)
             raise typer.Exit(1 if is_refused else 0)
-        _require_confirmation()
+        _require_confirmation(before)
     _print_steps(api.fetch(responses.Upgrade, "POST", "/upgrade/finalize"))
 
 
-def _is_refused(upgrade: responses.Upgrade) -> bool:
-    """Agrees with the node's response to --yes: a step that a node's feature level rules out is not due."""
-    blockers = upgrade.layout_blockers
-    is_held = any("feature level" in each for each in blockers)
-    return not upgrade.finalized or (bool(blockers) and not is_held)
+def _list_blockers_of_next_step(upgrade: responses.Upgrade) -> Sequence[str] | None:
+    """Returns None if no step is left to begin."""
+    if not upgrade.finalized:
+        return upgrade.blockers
+    if upgrade.layout == "off" or upgrade.layout_blockers:
+        return upgrade.layout_blockers
+    if upgrade.piece_checksums == "off" or upgrade.piece_checksum_blockers:
+        return upgrade.piece_checksum_blockers
+    return None
 
 
 def _print_steps(upgrade: responses.Upgrade, *, err: bool = False) -> None:
@@ -63,8 +75,10 @@ def _print_steps(upgrade: responses.Upgrade, *, err: bool = False) -> None:
         print_line(line, err=err)
 
 
-def _require_confirmation() -> None:
+def _require_confirmation(before: responses.Upgrade) -> None:
     print_line(_WARNING, err=True)
+    if before.piece_checksums == "off" and not before.piece_checksum_blockers:
+        print_line(_PIECE_CHECKSUMS_WARNING, err=True)
     if not sys.stdin.isatty():  # as with `kubectl exec`, where nobody could answer
         print_line("Nothing was changed. To confirm, add --yes.", err=True)
         raise typer.Exit(1)

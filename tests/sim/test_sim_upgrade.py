@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.base.config.feature_levels import NEWEST
+from node.base.config.feature_levels import LAYOUT, NEWEST
 from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.cluster.drives.format_file import ClusterLayout
@@ -143,7 +143,7 @@ async def start_without_layout(world: SimulatedCluster) -> Upgrade:
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     assert (await world.client.request(1, "PUT", "/bucket/key", body=b"old")).status == 200
-    await upgrade.restart(1)
+    await upgrade.restart(1, level=LAYOUT)  # test_sim_piece_checksums.py has the third step
     _, status = await upgrade.request("GET", "/upgrade")
     assert (status["finalized"], status["layout"], status["layout_blockers"]) == (True, "off", [])
     return upgrade

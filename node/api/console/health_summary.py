@@ -212,6 +212,13 @@ def _list_upgrade_notes(status: ClusterStatus) -> list[str]:
             f"The upgrade is finalized: {upgrade.converted_drives} of {upgrade.drives} drives are "
             f"converted, and {format_size(upgrade.unconverted_bytes)} are left."
         ]
+    if upgrade.piece_checksums == "off":
+        blocked = ", ".join(upgrade.piece_checksum_blockers)
+        return [
+            "The upgrade is not finalized. When you no longer need a downgrade to 0.3.0, run "
+            "`holdfast upgrade finalize`: short ranges of objects written afterwards read less from the drives."
+            + (f" It cannot start while {blocked}." if blocked else "")
+        ]
     return []
 
 

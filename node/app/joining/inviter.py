@@ -19,13 +19,14 @@ from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.machine import PeerListener
 from node.app.takeover_drives import is_takeover_running
 from node.base.config.declarations import BY_NAME
+from node.base.config.feature_levels import OLDEST, PIECE_CHECKSUMS
 from node.base.config.minio_names import MINIO_DEFAULT
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ClientError, TargetFailed, Unavailable
 from node.base.model.operation_pairs import Operation, State, require_allowed
-from node.cluster.drives.format_file import ClusterLayout, encode_format
+from node.cluster.drives.format_file import ClusterLayout, StepState, encode_format
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.state.node_identity import choose_peer_listen
 from node.runtime.interfaces import InboundPeerStream
@@ -144,10 +145,12 @@ class Inviter:
         )
         edit(layout)  # a used or expired token must not get to compare secrets, or to send a probe
         problems = shared_settings.list_conflicts(self._values, layout.durability, request.settings)
-        if request.feature_level < settings.feature_level:
+        is_final = layout.piece_checksums is not StepState.OFF  # also if this node is held below it
+        level = max(settings.feature_level, PIECE_CHECKSUMS if is_final else OLDEST)
+        if request.feature_level < level:
             problems.append(
                 f"this machine has feature level {request.feature_level}, but the cluster needs "
-                f"{settings.feature_level}: install the cluster's version, and unset HOLDFAST_FEATURE_LEVEL"
+                f"{level}: install the cluster's version, and unset HOLDFAST_FEATURE_LEVEL"
             )
         if problems:
             raise ClientError("\n".join(problems))

@@ -18,25 +18,20 @@ def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) 
     total = sum(len(p.nodes) * p.drives_per_node for p in cluster.pools if not p.removed)
     if cluster.has_layout:
         total = sum(d.state is not MemberState.LOST and not d.is_evicted for d in cluster.drives)
-    layout_blockers = node.formation.upgrade.list_layout_blockers()
-    if not node.formation.upgrade.is_finalized:
-        return models.Upgrade(
-            finalized=False,
-            blockers=node.formation.upgrade.list_blockers(),
-            drives=total,
-            layout="off",
-            layout_blockers=layout_blockers,
-        )
+    upgrade = node.formation.upgrade
     gone = {d.id for d in cluster.drives if d.state is MemberState.LOST or d.is_evicted}
     reported = (
         drive for name in cluster.nodes if name in reports for drive in reports[name].drives
     )
-    known = [drive for drive in reported if drive.drive_id not in gone]
+    known = [drive for drive in reported if upgrade.is_finalized and drive.drive_id not in gone]
     return models.Upgrade(
-        finalized=True,
-        layout="started" if cluster.has_layout else "starting" if cluster.voters else "off",
-        layout_blockers=layout_blockers,
+        finalized=upgrade.is_finalized,
+        blockers=() if upgrade.is_finalized else upgrade.list_blockers(),
         drives=total,
         converted_drives=sum(d.uses_segments and not d.unconverted_bytes for d in known),
         unconverted_bytes=sum(drive.unconverted_bytes for drive in known),
+        layout="started" if cluster.has_layout else "starting" if cluster.voters else "off",
+        layout_blockers=upgrade.list_layout_blockers(),
+        piece_checksums=cluster.piece_checksums.value,
+        piece_checksum_blockers=upgrade.list_piece_checksum_blockers(),
     )

@@ -43,6 +43,10 @@ ROUND_S = 6.0  # exceeds the timeout of a drive's write
 ANNOUNCE_S = 1.0
 QUORUM_WAIT_S = 3.0  # for nodes that are just connecting
 ABANDONED_S = 3.0  # a ballot without progress for one to two times as long is finished by a voter
+FINALIZING_CONTINUES = (
+    "finalizing has begun, and ends automatically when every node is online: see "
+    "`holdfast upgrade status`"
+)
 _QUORUM_RETRY_S = 0.3
 _MIN_BACKOFF_S = 0.02
 _MAX_BACKOFF_S = 2.0
@@ -141,10 +145,7 @@ class LayoutAgreement:
             await self.change(lambda layout: layout, deadline=deadline)
         except Unavailable as error:
             if not self._acceptor.layout.has_layout:
-                raise Unavailable(
-                    "finalizing has begun, and ends automatically when every node is online: see "
-                    "`holdfast upgrade status`"
-                ) from error
+                raise Unavailable(FINALIZING_CONTINUES) from error
 
     async def _attempt(
         self, edit: LayoutEdit, change_id: str, lost: Collection[str]

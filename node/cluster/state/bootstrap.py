@@ -588,7 +588,11 @@ class ClusterBootstrap:
         if not (probe := self.local[index]).is_diverged:
             (response,) = await self._formats.read([probe])
             stored = classify_response(probe, response).format
-            if stored is None or not self.finder.copies.is_rival(self.cluster, stored, self.local):
+            if stored is None:
+                return False
+            if not self.finder.copies.is_rival(self.cluster, stored, self.local):
+                if stored.piece_checksums is not self.cluster.piece_checksums:
+                    await self.recheck_drives()  # 0.3.0 must refuse it before it gets a new shard
                 return False
             await self.recheck_drives()
         return True

@@ -8,6 +8,7 @@ from node.base.config.feature_levels import OLDEST
 from node.cluster.state.membership import Membership
 
 LEVEL = "feature_level"
+FORMAT = "format"  # the newest version of format.json that it reads, at any level; 0.3.0 sends none
 REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
 CAPACITY = "capacity_gib"  # total of its drives

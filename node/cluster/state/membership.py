@@ -142,6 +142,9 @@ class Membership:
         self._sequences = itertools.count(1)  # next() is atomic across both threads
         # Sees each authenticated heartbeat first. It may change the peers, or raise PeerRefused.
         self.screen_heartbeat: Callable[[pb.Beat], None] = lambda _beat: None
+        self.find_peer_refusal: Callable[[str, Mapping[str, int]], PeerRefused | None] = lambda *_: (
+            None
+        )
         self._alive: tuple[str, ...] = ()  # cached: every request reads it
         self.changes = 0  # counts status changes, to invalidate caches
         self._callbacks: list[OnChange] = []
@@ -468,9 +471,10 @@ class Membership:
             raise self._record_rejected_heartbeat(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
-        if not beat.proves_first:
+        refusal = None if beat.proves_first else too_old_error(beat.node)
+        if refusal := refusal or self.find_peer_refusal(beat.node, beat.versions):
             self._peers[beat.node].too_old_incarnation = beat.incarnation
-            raise self._record_rejected_heartbeat(too_old_error(beat.node))
+            raise self._record_rejected_heartbeat(refusal)
         return beat
 
     def _record_rejected_heartbeat(self, error: PeerRefused) -> PeerRefused:

@@ -1,4 +1,4 @@
-"""Finalizes an upgrade, which rules out a downgrade. Its two steps are segment files and the stored layout.
+"""Finalizes an upgrade in three steps that rule out a downgrade: segment files, stored layout and piece checksums.
 
 The first is `uses_segments` in the cluster format (node.cluster.drives.format_file). It is set by bootstrap or by
 `finalize`, is never cleared, and spreads with every handshake, so returning nodes, new drives and new pools follow.
@@ -9,28 +9,35 @@ before they open the catalog, so they never see a drive that is partly converted
 The second begins when the format gets `voters`, which spread in the same way. A node that knows them replaces no drive
 and changes no pool, so the formats stop changing. The voters then choose the first layout from the merged formats
 (node.cluster.layout.agreement), by themselves if the command is interrupted.
+
+The third is two revisions of that layout, so it is as durable as any, and reaches every later drive and node.
+`starting` makes 0.3.0 refuse the drives. `started` follows once every node has stored that, and lets new parts use
+shard format 2, which 0.3.0 would take for corruption. From `starting` on, a peer that runs 0.3.0 counts as offline.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 
 from msgspec.structs import replace
 
-from node.base.config.feature_levels import LAYOUT, OLDEST, SEGMENTS
+from node.base.config.feature_levels import LAYOUT, OLDEST, PIECE_CHECKSUMS, SEGMENTS
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.format_file import ClusterLayout, StepState
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import find_node_replacements
+from node.cluster.layout.agreement import FINALIZING_CONTINUES, LayoutAgreement
+from node.cluster.rpc.errors import TOO_OLD, PeerRefused
 from node.cluster.state.bootstrap import ClusterBootstrap
-from node.cluster.state.heartbeat_fields import LEVEL
+from node.cluster.state.heartbeat_fields import FORMAT, LEVEL, REVISION
 from node.cluster.state.membership import Membership
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
@@ -38,9 +45,13 @@ from node.runtime.observe.problems import CODES, Problem, make_problem
 
 ExcludeCommands = Callable[[float], AbstractAsyncContextManager[object]]
 
+_REMEDY = CODES["UpgradeIncomplete"].remedy
+_POLL_S = 0.1
+_AGREEMENT_TIMEOUT_S = 8.0
+
 
 class UpgradeFinalizer:
-    """Takes both steps, and switches this node's drives to segment files."""
+    """Takes the steps, and switches this node's drives to segment files."""
 
     def __init__(
         self,
@@ -50,7 +61,7 @@ class UpgradeFinalizer:
         members: Membership,
         drives: DriveDispatcher,
         exchange_handshakes: Callable[[str, float], Awaitable[object]],
-        choose_first_layout: Callable[[float], Awaitable[object]],
+        agreement: LayoutAgreement,
         clock: Clock,
         log: Log,
     ) -> None:
@@ -59,12 +70,13 @@ class UpgradeFinalizer:
         self._members = members
         self._drives = drives
         self._exchange_handshakes = exchange_handshakes
-        self._choose_first_layout = choose_first_layout
+        self._agreement = agreement
         self._clock = clock
         self._log = log
         self._switching: set[int] = set()  # indexes of drives with an outstanding request
         self._errors: dict[int, str] = {}  # the last logged error of each drive
         self._has_logged_held_level = False
+        self._refused: set[str] = set()  # the members whose last heartbeat was from 0.3.0
 
     @property
     def is_finalized(self) -> bool:
@@ -93,14 +105,21 @@ class UpgradeFinalizer:
             blockers.append(f"`holdfast node replace {old} {new}` is pending")
         return tuple(blockers)
 
+    def list_piece_checksum_blockers(self) -> tuple[str, ...]:
+        """Returns a sentence for each node that prevents the third step, or its end."""
+        is_done = self._piece_checksums is StepState.STARTED
+        return () if is_done else self.list_blockers(PIECE_CHECKSUMS)
+
     def list_problems(self) -> tuple[Problem, ...]:
-        """Describes the nodes that are held below the drives' format, or that delay the start of the layout."""
+        """Describes the nodes that are too old for the drives' format or held below it, or that delay a step."""
         cluster = self._bootstrap.cluster
         if cluster is None or not cluster.uses_segments:
             return ()
         problems = []
         for node, level in self._get_levels_by_node().items():
-            if level is not None and level < self._format_level:
+            if node in self._refused:
+                problems.append(make_problem("UpgradeIncomplete", "", _describe_old_node(node)))
+            elif level is not None and level < self._format_level:
                 summary = _describe_held_node(node, level, self._format_level)
                 problems.append(make_problem("UpgradeIncomplete", "", summary))
             elif level is None and cluster.is_starting_layout:
@@ -111,8 +130,29 @@ class UpgradeFinalizer:
 
     @property
     def _format_level(self) -> int:
+        if self._piece_checksums is not StepState.OFF:
+            return PIECE_CHECKSUMS
         cluster = self._bootstrap.cluster
         return LAYOUT if cluster and cluster.voters else SEGMENTS
+
+    @property
+    def _piece_checksums(self) -> StepState:
+        cluster = self._bootstrap.cluster
+        return cluster.piece_checksums if cluster else StepState.OFF
+
+    def find_peer_refusal(self, peer: str, values: Mapping[str, int]) -> PeerRefused | None:
+        """Returns why a peer with these heartbeat values must count as offline, or None.
+
+        On drives from before the third step, 0.3.0 would start, and store records without their parts' format.
+        """
+        if FORMAT in values or self._piece_checksums is StepState.OFF:
+            self._refused.discard(peer)
+            return None
+        reason = _describe_old_node(peer)
+        if peer not in self._refused:
+            self._refused.add(peer)
+            self._log.warning("peer refused", reason=reason, remedy=_REMEDY)
+        return PeerRefused(TOO_OLD, f"{reason}: {_REMEDY}")
 
     def _get_levels_by_node(self) -> dict[str, int | None]:
         """Returns each node's feature level, or None if it is offline: it may return with another version."""
@@ -133,12 +173,46 @@ class UpgradeFinalizer:
         """
         if (cluster := self._bootstrap.cluster) is None:
             raise Unavailable("the node is waiting for its cluster")
-        if cluster.has_layout:
-            return
-        if min(filter(None, self._get_levels_by_node().values())) >= LAYOUT:
-            await self._start_layout(exclude_pool_commands, deadline)
-        elif not cluster.uses_segments:
+        level = min(filter(None, self._get_levels_by_node().values()))
+        if level < LAYOUT and not cluster.uses_segments:
             await self._start_segments(deadline)
+        if level >= LAYOUT and not cluster.has_layout:
+            await self._start_layout(exclude_pool_commands, deadline)
+        if level >= PIECE_CHECKSUMS and self._piece_checksums is not StepState.STARTED:
+            await self._start_piece_checksums(deadline)
+
+    async def _start_piece_checksums(self, deadline: float) -> None:
+        self._require_level(PIECE_CHECKSUMS)
+        await self._agreement.change(_begin_piece_checksums, deadline=deadline)
+        give_up_at = deadline - BOOTSTRAP_TIMEOUT_S  # leaves time for the second revision
+        while not self._may_end_piece_checksums():
+            if self._piece_checksums is StepState.STARTED:
+                return  # another node was faster
+            if self._clock.monotonic() >= give_up_at or self.list_piece_checksum_blockers():
+                raise Unavailable(FINALIZING_CONTINUES)
+            await self._clock.sleep(_POLL_S)
+        await self._end_piece_checksums(deadline)
+
+    async def resume(self) -> None:
+        """Ends the third step if its command was interrupted. Call it periodically."""
+        if self._may_end_piece_checksums():
+            with suppress(Unavailable):
+                await self._end_piece_checksums(self._clock.monotonic() + _AGREEMENT_TIMEOUT_S)
+
+    def _may_end_piece_checksums(self) -> bool:
+        """Returns whether the step has begun, and every node has stored that on its working drives."""
+        layout = self._bootstrap.cluster
+        if layout is None or layout.piece_checksums is not StepState.STARTING:
+            return False
+        peers = (node for node in layout.nodes if node != self._settings.node)
+        stored = (self._members.peer_heartbeat_value(peer, REVISION) for peer in peers)
+        is_stored = all(revision >= layout.revision for revision in stored)
+        return is_stored and self._bootstrap.is_format_stored
+
+    async def _end_piece_checksums(self, deadline: float) -> None:
+        edit = partial(replace, piece_checksums=StepState.STARTED)
+        await self._agreement.change(edit, deadline=deadline)
+        self._log.info("upgrade finalized", feature_level=PIECE_CHECKSUMS)
 
     async def _start_layout(self, exclude_pool_commands: ExcludeCommands, deadline: float) -> None:
         self._require_no_layout_blockers()
@@ -147,7 +221,7 @@ class UpgradeFinalizer:
             if (cluster := self._bootstrap.cluster) and not cluster.voters:
                 starting = replace(cluster, uses_segments=True, voters=cluster.lock_servers)
                 self._bootstrap.merge_peer_format(starting)
-            await self._choose_first_layout(deadline)
+            await self._agreement.choose_first_layout(deadline)
         self._log.info("upgrade finalized", feature_level=LAYOUT)
         self.switch_local_drives()
 
@@ -158,12 +232,15 @@ class UpgradeFinalizer:
                 f"progress, but {', '.join(blockers)}"
             )
 
-    async def _start_segments(self, deadline: float) -> None:
-        if blockers := self.list_blockers():
+    def _require_level(self, level: int) -> None:
+        if blockers := self.list_blockers(level):
             raise ClientError(
-                f"this needs feature level {SEGMENTS} on every node, but {', '.join(blockers)}: "
+                f"this needs feature level {level} on every node, but {', '.join(blockers)}: "
                 "start and upgrade these nodes first, and unset their HOLDFAST_FEATURE_LEVEL"
             )
+
+    async def _start_segments(self, deadline: float) -> None:
+        self._require_level(SEGMENTS)
         await self._bootstrap.commit_use_of_segments()
         self._log.info("upgrade finalized", feature_level=SEGMENTS)
         self.switch_local_drives()
@@ -189,8 +266,7 @@ class UpgradeFinalizer:
         if level < self._format_level and not self._has_logged_held_level:
             self._has_logged_held_level = True
             reason = _describe_held_node(self._settings.node, level, self._format_level)
-            remedy = CODES["UpgradeIncomplete"].remedy
-            self._log.warning("downgrade no longer possible", reason=reason, remedy=remedy)
+            self._log.warning("downgrade no longer possible", reason=reason, remedy=_REMEDY)
         if level < SEGMENTS:
             return
         is_due = drive.state is DriveState.ONLINE and drive.usage and not drive.usage.uses_segments
@@ -215,6 +291,16 @@ class UpgradeFinalizer:
         if self._errors.get(drive.index) != reason:
             self._errors[drive.index] = reason
             self._log.warning("switch to segment files failed", drive=drive.path, reason=reason)
+
+
+def _begin_piece_checksums(layout: ClusterLayout) -> ClusterLayout:
+    if layout.piece_checksums is not StepState.OFF:
+        return layout
+    return replace(layout, piece_checksums=StepState.STARTING)
+
+
+def _describe_old_node(node: str) -> str:
+    return f"{node} counts as offline, because it was started with 0.3.0, which cannot read the shard format"
 
 
 def _describe_held_node(node: str, level: int, format_level: int) -> str:

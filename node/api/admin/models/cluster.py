@@ -225,11 +225,13 @@ class NodeReadiness(ApiModel):
 
 
 class Upgrade(ApiModel):
-    """The two steps of finalizing an upgrade, each of which rules out a downgrade. None until it is bootstrapped.
+    """The three steps of finalizing an upgrade, each of which rules out a downgrade. None until it is bootstrapped.
 
     `finalized` means segment files, and `blockers` names the nodes that prevent them. Afterwards the drives are
     converted in the background, and `unconverted_bytes` is the data that they have yet to move. `layout` is the state
-    of the stored layout, and `layout_blockers` says what prevents its start.
+    of the stored layout, and `layout_blockers` says what prevents its start. `piece_checksums` is the state of the
+    shard format in which short ranges read less, and `piece_checksum_blockers` names the nodes that prevent it. Any
+    state but `off` rules out 0.3.0.
     """
 
     finalized: bool | None = None
@@ -239,6 +241,8 @@ class Upgrade(ApiModel):
     unconverted_bytes: int = 0
     layout: Literal["off", "starting", "started"] | None = None
     layout_blockers: tuple[str, ...] = ()
+    piece_checksums: Literal["off", "starting", "started"] | None = None
+    piece_checksum_blockers: tuple[str, ...] = ()
 
 
 class LayoutNotes(ApiModel):

@@ -367,7 +367,7 @@ def _add_upgrade_routes(router: APIRouter, services: RouteServices, access: Acce
 
     @router.post("/upgrade/finalize", dependencies=requires("FinalizeUpgrade"))
     async def finalize_upgrade(request: Request) -> models.Upgrade:
-        """Starts converting all drives to the newest format. Irreversible: older versions cannot read them."""
+        """Takes each step that every node's level allows. Irreversible: older versions cannot read the drives."""
         return await admin.upgrade.finalize_upgrade(deadline=get_request_deadline(request))
 
 
