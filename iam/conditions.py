@@ -41,6 +41,7 @@ from .patterns import (
     normalize_condition_key,
     parse_tokens,
 )
+from .sized_cache import NameCache
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
@@ -229,20 +230,31 @@ def _compile_binary_test(values: Sequence[str], variables: bool) -> Test:
     return test
 
 
+def _parse_address(text: str) -> tuple[int, int]:
+    """Returns the IP version, which is 0 if the text is no address, and the address as a number."""
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return 0, 0
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:
+        address = address.ipv4_mapped
+    return address.version, int(address)
+
+
+_ADDRESSES = NameCache(_parse_address)
+
+
 def _compile_ip_test(values: Sequence[str], variables: bool) -> Test:
     try:
         networks = [ipaddress.ip_network(value, strict=False) for value in values]
     except ValueError:
         raise MalformedPolicy(f"{list(values)} must be IP addresses or CIDR ranges") from None
 
+    ranges = [(it.version, int(it.network_address), int(it.broadcast_address)) for it in networks]
+
     def test(value: str, context: Context) -> bool:
-        try:
-            address = ipaddress.ip_address(value)
-        except ValueError:
-            return False
-        if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:
-            address = address.ipv4_mapped
-        return any(address in network for network in networks)
+        version, address = _ADDRESSES[value]
+        return any(version == wanted and first <= address <= last for wanted, first, last in ranges)
 
     return test
 
@@ -309,6 +321,9 @@ class CompiledCondition:
                 return True
             return self.negated and self.quantifier is Quantifier.NONE
         unknown = self.negated and allow  # then an unknown value counts as a match
+        if len(values) == 1:  # every quantifier then has the same result
+            outcome = self.test(values[0], context)
+            return (unknown if outcome is None else outcome) is not self.negated
         outcomes = [
             unknown if outcome is None else outcome
             for outcome in (self.test(value, context) for value in values)

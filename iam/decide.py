@@ -25,6 +25,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import chain, compress
+from operator import attrgetter
 from typing import NamedTuple
 
 from .actions import ROOT_ACTIONS
@@ -59,6 +61,7 @@ from .own_keys import SELF_SERVICE_POLICY, may_manage_own_keys
 from .patterns import ContextValue
 from .public import ANONYMOUS_ACCOUNT
 from .session import Session, SignIn
+from .sized_cache import NameCache
 
 OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
 CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the default account only
@@ -127,61 +130,41 @@ def authorize(
     is_owner = principal.kind is PrincipalKind.OWNER and not session_policy
     if is_owner and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
-    resolved = _add_principal_condition_keys(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
     limits = _collect_restricting_policies(directory, principal, found)
+    of_credential = _load_credential_policies(principal)
+    minio = any(map(_is_minio, chain(of_credential, found.policies, resource, *limits)))
+    resolved = _add_principal_condition_keys(principal, request, found.keys, account, minio=minio)
 
     def decide(asked: Request) -> Decision:
-        return _evaluate_policies(
-            directory, principal, found.policies, limits, asked, resource, same_account
+        if of_credential and not _all_allow(of_credential, asked):
+            return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
+        decision = combine_policies(
+            asked, found.policies, limits, resource, principal=principal, same_account=same_account
         )
+        if (
+            decision is Decision.ALLOW
+            and principal.account != directory.account
+            and asked.action.lower().startswith(CLUSTER_ACTIONS)
+        ):
+            return Decision.IMPLICIT_DENY
+        return decision
 
-    others = (each for policies in (resource, *limits) for each in policies)
-    if not _any_policy_is_minio(principal, found) and not any(each.minio for each in others):
-        return decide(resolved)
     # All policies must allow the same MinIO permission.
-    details = {name: request.context[name] for name in REQUEST_DETAILS if name in request.context}
-    return evaluate_minio_permissions(
-        replace(resolved, context={**resolved.context, **details}), decide
-    )
+    return evaluate_minio_permissions(resolved, decide) if minio else decide(resolved)
 
 
 def has_minio_policy(directory: Directory, principal: Principal) -> bool:
     found = _get_cached_policies(directory, principal)
-    return found is not None and _any_policy_is_minio(principal, found)
+    return found is not None and any(
+        map(_is_minio, chain(_load_credential_policies(principal), found.policies))
+    )
 
 
 def list_identity_policies(directory: Directory, principal: Principal) -> list[str]:
     """Returns the documents that grant the principal's permissions, without those that only limit them."""
     found = _get_cached_policies(directory, principal)
     return [] if found is None else [policy.text for policy in found.policies]
-
-
-def _any_policy_is_minio(principal: Principal, own: PrincipalPolicies) -> bool:
-    return any(policy.minio for policy in (*_load_credential_policies(principal), *own.policies))
-
-
-def _evaluate_policies(
-    directory: Directory,
-    principal: Principal,
-    policies: Sequence[CompiledPolicy],
-    limits: Sequence[Sequence[CompiledPolicy]],
-    resolved: Request,
-    resource: Sequence[AnyPolicy],
-    same_account: bool,
-) -> Decision:
-    if not _access_key_policy_allows(principal, resolved):
-        return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
-    decision = combine_policies(
-        resolved, policies, limits, resource, principal=principal, same_account=same_account
-    )
-    if (
-        decision is Decision.ALLOW
-        and principal.account != directory.account
-        and resolved.action.lower().startswith(CLUSTER_ACTIONS)
-    ):
-        return Decision.IMPLICIT_DENY
-    return decision
 
 
 def combine_policies(
@@ -241,7 +224,7 @@ def may_assume_role(
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, {**context, "aws:ResourceAccount": account})
     resolved = _add_principal_condition_keys(principal, request, found.keys, account)
-    if not _access_key_policy_allows(principal, resolved):
+    if not _all_allow(_load_credential_policies(principal), resolved):
         return False
     trust = [load_trust_policy(role.trust, role.principals or ())]
     if evaluate(trust, resolved) is not Decision.ALLOW:
@@ -266,30 +249,50 @@ def allows_anonymous_request(resource_policy: AnyPolicy, request: Request) -> bo
 # ---- helpers ------------------------------------------------------------------------------------
 
 
+def _describes_request(name: str) -> bool:
+    """Returns whether the name is that of a condition key, and not of one that describes the principal."""
+    return (
+        name not in REQUEST_DETAILS
+        and name.lower() not in _PRINCIPAL_KEYS
+        and not name.lower().startswith(_PRINCIPAL_TAG)
+    )
+
+
+_describes_request_cached = NameCache(_describes_request).__getitem__
+_is_minio = attrgetter("minio")
+
+
 def _add_principal_condition_keys(
-    principal: Principal, request: Request, own: dict[str, ContextValue], account: str
+    principal: Principal,
+    request: Request,
+    own: dict[str, ContextValue],
+    account: str,
+    *,
+    minio: bool = False,
 ) -> Request:
-    """Returns the request with the principal's condition keys, replacing any it had. ``account`` owns the resource."""
+    """Returns the request with the principal's condition keys, replacing any it had. ``account`` owns the resource.
+
+    With ``minio``, it keeps the REQUEST_DETAILS.
+    """
+    given = request.context
     context: dict[str, ContextValue] = {"aws:ResourceAccount": account}
     if request.action.startswith("s3:"):
         context["s3:ResourceAccount"] = account
-    context |= {
-        name: value
-        for name, value in request.context.items()
-        if name not in REQUEST_DETAILS
-        and name.lower() not in _PRINCIPAL_KEYS
-        and not name.lower().startswith(_PRINCIPAL_TAG)
-    }
+    context.update(compress(given.items(), map(_describes_request_cached, given)))
     if principal.session is not None or principal.mfa_s:
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"
-    if principal.mfa_s and isinstance(now_s := request.context.get("aws:EpochTime"), str):
+    if principal.mfa_s and isinstance(now_s := given.get("aws:EpochTime"), str):
         context["aws:MultiFactorAuthAge"] = str(max(0, int(now_s) - int(principal.mfa_s)))
+    context |= own
+    if minio:
+        for name in REQUEST_DETAILS.intersection(given):
+            context[name] = given[name]
     identifier = str(own.get(_HOLDER_ID) or own.get("aws:userid", ""))
     of_role = principal.kind is PrincipalKind.ROLE
     return Request(
         request.action,
         request.resource,
-        context | own,
+        context,
         principal.arn,
         canonical_id=canonical_id(principal.owner) if principal.owner else "",
         role=str(own["aws:PrincipalArn"]) if of_role else "",
@@ -422,13 +425,14 @@ def _grants_directly(
     return has_matching_allow(resource, named)
 
 
-def _access_key_policy_allows(principal: Principal, resolved: Request) -> bool:
-    policies = _load_credential_policies(principal)
+def _all_allow(policies: Sequence[CompiledPolicy], resolved: Request) -> bool:
     return all(evaluate([policy], resolved) is Decision.ALLOW for policy in policies)
 
 
 def _load_credential_policies(principal: Principal) -> list[CompiledPolicy]:
     """Returns the policies of the access key and of a session that was derived from it."""
+    if not principal.key_policy and principal.session is None:
+        return []
     texts = (principal.key_policy, _policy_of_own_session(principal))
     return [load_policy(text) for text in texts if text]
 

@@ -2,7 +2,8 @@
 
 An explicit deny in any policy wins; otherwise any allow wins; otherwise the request is implicitly denied. A
 statement applies when its principal (in resource and trust policies), action, resource and all its conditions
-match. Compiled documents are cached.
+match. Compiled documents are cached, and each remembers which of its statements concern an action. Decisions are
+never cached.
 
 Source: "Policy evaluation logic" in the IAM user guide.
 """
@@ -10,7 +11,7 @@ Source: "Policy evaluation logic" in the IAM user guide.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from .aliases import add_policy_aliases, expand_admin_actions
@@ -32,6 +33,8 @@ from .principals import CompiledPrincipals
 from .sized_cache import estimate_policy_bytes, sized_cache
 
 COMPILED_KEPT = 4096
+SELECTIONS_KEPT = 16  # actions per policy; about 5 KiB, and 128 bytes for each statement
+_MAX_KEPT_ACTION = 64  # characters; a caller of the policy simulator chooses the action
 
 
 class Decision(StrEnum):
@@ -66,6 +69,23 @@ class Request:
     permission: Permission | None = None
     exact: bool = False
 
+    def with_permission(self, permission: Permission) -> Request:
+        """Like `dataclasses.replace`, which takes several times as long."""
+        return Request(
+            self.action,
+            self.resource,
+            self.context,
+            self.principal,
+            self.principal_type,
+            self.canonical_id,
+            self.role,
+            self.direct,
+            self.principal_id,
+            self.role_id,
+            permission,
+            self.exact,
+        )
+
 
 class PatternSet:
     """A set of patterns without variables, matched fastest first: exact names, prefixes, then other wildcards."""
@@ -93,7 +113,7 @@ class PatternSet:
     def __contains__(self, value: str) -> bool:
         if self._everything or value in self._exact or value.startswith(self._prefixes):
             return True
-        return any(matches(value) for matches in self._globs)
+        return bool(self._globs) and any(matches(value) for matches in self._globs)
 
 
 class CompiledStatement:
@@ -104,6 +124,7 @@ class CompiledStatement:
         "_not_action",
         "_not_resource",
         "_patterns",
+        "_prefixes",
         "_principals",
         "_resources",
         "_without_resource",
@@ -131,6 +152,10 @@ class CompiledStatement:
                 patterns.append(Pattern(tokens))
         self._resources = PatternSet(fixed)
         self._patterns = tuple(patterns)
+        # The statement applies only to a resource that begins with one of them.
+        self._prefixes: tuple[str, ...] = ("",)
+        if not (trust or statement.not_resource or patterns):
+            self._prefixes = tuple({_literal_prefix(tokens) for tokens in fixed})
         conditions: list[CompiledCondition] = []
         for each in statement.conditions:
             values = add_policy_aliases(each.operator, each.key, each.values)
@@ -141,13 +166,22 @@ class CompiledStatement:
 
     def applies(self, action: str, request: Request, context: Context) -> bool:
         """Returns whether the statement matches. ``action`` is the request's action in lower case."""
-        if (action in self._actions) is self._not_action:
+        return self.concerns(action, request.permission) and self.matches(action, request, context)
+
+    def concerns(self, action: str, permission: Permission | None) -> bool:
+        return (action in self._actions) is not self._not_action
+
+    def matches(self, action: str, request: Request, context: Context) -> bool:
+        """Returns whether a statement that `concerns` the action applies."""
+        if not request.resource.startswith(self._prefixes):
             return False
         if self._principals is not None and request not in self._principals:
             return False
         if not self._without_resource and not self._matches_resource(request.resource, context):
             return False
-        return all(condition.holds(context, self._allow) for condition in self._conditions)
+        return not self._conditions or all(
+            condition.holds(context, self._allow) for condition in self._conditions
+        )
 
     def list_tested_keys(self) -> list[str]:
         return [key for each in self._conditions for key in (each.key, *each.variables)]
@@ -169,8 +203,15 @@ class CompiledStatement:
         return found is not self._not_resource
 
 
+def _literal_prefix(tokens: Sequence[str | Wildcard]) -> str:
+    return tokens[0] if tokens and isinstance(tokens[0], str) else ""
+
+
+_Statements = tuple[CompiledStatement | MinioStatement, ...]
+
+
 class CompiledPolicy:
-    __slots__ = ("_allows", "_denies", "minio", "size_bytes", "text")
+    __slots__ = ("_allows", "_denies", "_selections", "minio", "size_bytes", "text")
 
     def __init__(self, document: Document) -> None:
         trust = document.kind is PolicyKind.TRUST
@@ -187,12 +228,38 @@ class CompiledPolicy:
             (allows if statement.effect is Effect.ALLOW else denies).append(compiled)
         self._allows = tuple(allows)
         self._denies = tuple(denies)
+        self._selections: dict[object, tuple[_Statements, _Statements]] = {}
 
     def denies(self, action: str, request: Request, context: Context) -> bool:
-        return any(statement.applies(action, request, context) for statement in self._denies)
+        for statement in self._select(action, request.permission)[0]:
+            if statement.matches(action, request, context):
+                return True
+        return False
 
     def allows(self, action: str, request: Request, context: Context) -> bool:
-        return any(statement.applies(action, request, context) for statement in self._allows)
+        for statement in self._select(action, request.permission)[1]:
+            if statement.matches(action, request, context):
+                return True
+        return False
+
+    def _select(
+        self, action: str, permission: Permission | None
+    ) -> tuple[_Statements, _Statements]:
+        """Returns the Deny and the Allow statements that concern the action. A policy never changes, nor do they."""
+        key: object = action
+        if self.minio and permission is not None:
+            key = action, permission.action, permission.veto
+        found = self._selections.get(key)
+        if found is None:
+            found = (
+                tuple(each for each in self._denies if each.concerns(action, permission)),
+                tuple(each for each in self._allows if each.concerns(action, permission)),
+            )
+            if len(action) <= _MAX_KEPT_ACTION:
+                if len(self._selections) >= SELECTIONS_KEPT:
+                    self._selections.clear()
+                self._selections[key] = found
+        return found
 
     def list_tested_keys(self) -> list[str]:
         """Returns the normalized keys that its conditions read, also as variables."""
@@ -243,7 +310,7 @@ def evaluate_minio_permissions(request: Request, decide: Callable[[Request], Dec
     """Evaluates a request once for each permission that MinIO requires for it, and combines the results."""
     refusals: list[Decision] = []
     for permissions in required_permissions(request):
-        found = {decide(replace(request, permission=each)) for each in permissions}
+        found = {decide(request.with_permission(each)) for each in permissions}
         if found == {Decision.ALLOW}:
             return Decision.ALLOW
         refusals += found

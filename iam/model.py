@@ -311,6 +311,10 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def account_records(self) -> Table[AccountRecord]:
         return self._open_table(layout.ACCOUNTS)
 
+    @cached_property
+    def has_other_accounts(self) -> bool:
+        return bool(self.account_records)
+
     @property
     def directories_by_account(self) -> Mapping[str, Directory]:
         return Lookup(

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import TypeAlias
 
 from .errors import AuthError, MalformedPolicy
-from .sized_cache import CACHE_BYTES, sized_cache
+from .sized_cache import CACHE_BYTES, NameCache, sized_cache
 
 RESOLVED_KEPT = 8192
 RESOLVED_BYTES = CACHE_BYTES // 4
@@ -49,6 +49,8 @@ def normalize_condition_key(key: str) -> str:
     head, slash, tail = key.partition("/")
     return head.lower() + slash + tail
 
+
+_normalize_cached = NameCache(normalize_condition_key).__getitem__
 
 # Present without a tag name if the object's tags have not been read yet.
 OBJECT_TAGS = "s3:existingobjecttag/"
@@ -89,7 +91,7 @@ class Context:
     def __init__(self, given: Mapping[str, ContextValue]) -> None:
         self._given = given
         self._steps = 0
-        self._values: dict[str, tuple[str, ...]] | None = None
+        self._values: dict[str, ContextValue] | None = None
 
     def charge(self, steps: int) -> None:
         """Counts work that is about to be done. Raises AuthError above the budget, because a Deny might be missed."""
@@ -104,17 +106,17 @@ class Context:
         """Returns the values of a normalized key, or an empty tuple if the request does not have it."""
         values = self._values
         if values is None:
-            values = self._values = {
-                normalize_condition_key(name): (value,) if isinstance(value, str) else tuple(value)
-                for name, value in self._given.items()
-            }
+            names = map(_normalize_cached, self._given)
+            values = self._values = dict(zip(names, self._given.values(), strict=False))
         found = values.get(key)
+        if isinstance(found, str):
+            return (found,)
         if found is None:
             head, slash, _ = key.partition("/")
             found = UNREAD if slash and head.startswith("s3:") and head + slash in values else ()
         if found is UNREAD:
             raise KeyNotRead(key)
-        return found
+        return tuple(found)
 
 
 def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token, ...]:

@@ -50,6 +50,23 @@ def parsed_text_cache(max_entries: int) -> Callable[[_F], _F]:
     return sized_cache(max_entries, lambda text: 4 * len(text), CACHE_BYTES // 4)
 
 
+class NameCache(dict[str, _V]):
+    """Maps a name to `function(name)`, so that a hit runs no Python code. Long names are not kept."""
+
+    MAX_NAMES, MAX_CHARACTERS = 1024, 64
+
+    def __init__(self, function: Callable[[str], _V]) -> None:
+        self._function = function
+
+    def __missing__(self, name: str) -> _V:
+        value = self._function(name)
+        if len(name) <= self.MAX_CHARACTERS:
+            if len(self) >= self.MAX_NAMES:
+                self.clear()
+            self[name] = value
+        return value
+
+
 class SizedDict(dict[str, _V]):
     """A cache that is read as a dictionary and filled with `store`."""
 

@@ -26,6 +26,8 @@ from ..sized_cache import estimate_policy_bytes, sized_cache
 from .actions import S3_ACTIONS, equivalent_holdfast_actions, is_administrative, service_prefix
 from .requests import NEVER, MinioContext, Permission, Request
 
+# To match a plain pattern and compare it with the folder, in addition to the resource's length.
+_MISS_STEPS = 2 * estimate_matching_steps("", 0, 0, False)
 _KMS_ARN = "arn:minio:kms:::"
 _SIGN_IN = "sts:assumerolewithwebidentity"  # MinIO ignores its resources
 VARIABLE = re.compile(r"\$\{([^}]*)\}")
@@ -75,40 +77,59 @@ class MinioStatement:
         texts = (*self._resources, *(v for each in self._conditions for v in each.values))
         condition_keys = frozenset(each.key for each in self._conditions)
         self._keys = condition_keys.union(*(t.keys for t in texts))
+        # If there are any, a resource matches only if it begins with one of them.
+        self._prefixes: tuple[str, ...] = ()
+        if not self._not_resource and all(each.is_plain for each in self._resources):
+            self._prefixes = tuple(each.partition("*")[0] for each in statement.resources)
 
     def applies(self, action: str, request: Request, context: Context) -> bool:
-        assert request.permission is not None, "`evaluate` sets it"
+        return self.concerns(action, request.permission) and self.matches(action, request, context)
+
+    def concerns(self, action: str, permission: Permission | None) -> bool:
+        """Returns whether the statement is about the action, which is in lower case. Ignores the resource."""
+        assert permission is not None, "`evaluate` sets it"
+        if self._denies_all:
+            return True
+        if not action.startswith("s3:"):
+            return self._admin_resource_to_match(action, permission, "") is not None
+        if self._native(action):
+            return not self._not_action
+        if self._allow and permission.action == NEVER:
+            return False
+        vetoed = not self._allow and bool(permission.veto) and self._matches_action(permission.veto)
+        return vetoed or self._matches_action(permission.action)
+
+    def matches(self, action: str, request: Request, context: Context) -> bool:
+        """Returns whether a statement that `concerns` the action applies."""
+        permission = request.permission
+        assert permission is not None, "`evaluate` sets it"
         if self._anonymous_only and request.principal:
             return False
-        resource = self._resource_to_match(request.permission, request)
-        if resource is None:
-            return False
-        if (unverified := context.get(UNVERIFIED)) and any_unverified(self._keys, unverified):
+        unverified = context.get(UNVERIFIED) if self._keys else ()
+        if unverified and any_unverified(self._keys, unverified):
             return not self._allow
-        values = MinioContext(request, context)
+        if self._denies_all:
+            resource = None
+        elif action.startswith("s3:"):
+            resource = request.resource if self._native(action) else permission.resource
+        else:
+            resource = self._admin_resource_to_match(action, permission, request.resource)
+        if resource and self._prefixes and not resource.startswith(self._prefixes):
+            # The budget is that of trying each resource, so that the shortcut changes no decision.
+            context.charge(len(self._prefixes) * (len(resource) + _MISS_STEPS))
+            return False
+        values = MinioContext(request, context) if self._keys else context
         if resource and not self._matches_resource(resource, values):
             return False
-        return all(condition.is_satisfied(values) for condition in self._conditions)
+        return not self._conditions or all(each.is_satisfied(values) for each in self._conditions)
 
     def list_tested_keys(self) -> list[str]:
         return list(self._keys)
 
-    def _resource_to_match(self, permission: Permission, request: Request) -> str | None:
+    def _admin_resource_to_match(
+        self, action: str, permission: Permission, resource: str
+    ) -> str | None:
         """Returns None if the statement is about other actions, and "" if its resources do not matter."""
-        action = request.action.lower()
-        if self._denies_all:
-            return ""
-        if not action.startswith("s3:"):
-            return self._admin_resource_to_match(permission, request)
-        if self._native(action):
-            return None if self._not_action else request.resource
-        if self._allow and permission.action == NEVER:
-            return None
-        vetoed = not self._allow and bool(permission.veto) and self._matches_action(permission.veto)
-        return permission.resource if vetoed or self._matches_action(permission.action) else None
-
-    def _admin_resource_to_match(self, permission: Permission, request: Request) -> str | None:
-        action = request.action.lower()
         if permission.action == NEVER:
             named = self._counterparts(action)
         else:  # a call of `mc admin`
@@ -119,7 +140,7 @@ class MinioStatement:
             return None if self._allow or excepted else permission.resource
         if named or (action == _SIGN_IN and self._native(action)):
             return ""
-        return request.resource if self._native(action) else None
+        return resource if self._native(action) else None
 
     def _matches_action(self, action: str) -> bool:
         return self._s3(action) is not self._not_action
@@ -128,11 +149,10 @@ class MinioStatement:
         if not self._resources:
             return True
         folder = resource.removesuffix("/")
-        found = any(
-            each.matches(resource, values) or each.substitute(values) == folder
-            for each in self._resources
-        )
-        return found is not self._not_resource
+        for each in self._resources:
+            if each.matches(resource, values) or each.substitute(values) == folder:
+                return not self._not_resource
+        return self._not_resource
 
 
 def _is_holdfast_action(action: str) -> bool:
@@ -147,8 +167,11 @@ def _compile_holdfast_actions(actions: Iterable[str]) -> Matcher:
 
 
 def _compile_patterns(patterns: Iterable[str]) -> Matcher:
-    matchers = [compile_glob(parse_wildcards(each)) for each in patterns]
-    return lambda value: any(matches(value) for matches in matchers)
+    texts = frozenset(patterns)
+    globs = [compile_glob(parse_wildcards(each)) for each in texts if "*" in each or "?" in each]
+    if not globs:
+        return texts.__contains__
+    return lambda value: value in texts or any(matches(value) for matches in globs)
 
 
 def _utf8_bytes_as_chars(text: str) -> str:
@@ -183,6 +206,9 @@ class _PatternWithVariables:
             for name in self._parts[1::2]
             if is_minio_policy_variable(name)
         ]
+        self.is_plain = len(self._parts) == 1 and not self._has_one  # text and stars only
+        # Without "?", matching characters and matching bytes are the same.
+        self._plain_matcher = compile_glob(parse_wildcards(text)) if self.is_plain else None
 
     def _resolve_segments(self, values: Context, value: str = "") -> tuple[tuple[str, bool], ...]:
         """Returns each segment of the text, and whether it is the value of a variable. Charges for matching `value`."""
@@ -201,6 +227,9 @@ class _PatternWithVariables:
         return "".join(text for text, _ in self._resolve_segments(values))
 
     def matches(self, value: str, values: Context) -> bool:
+        if self._plain_matcher is not None:
+            values.charge(estimate_matching_steps(value, self._characters, 0, False))
+            return self._plain_matcher(value)
         return _compile_pattern_segments(self._resolve_segments(values, value))(
             _utf8_bytes_as_chars(value)
         )

@@ -20,7 +20,7 @@ FAULTS = {
         lambda element: {("AWS", text): each for text, each in element.ids},
     ),
     "boundaries are ignored": (decide, "_load_permissions_boundary", lambda *_: ()),
-    "a key's policy is ignored": (decide, "_access_key_policy_allows", lambda *_: True),
+    "a key's policy is ignored": (decide, "_all_allow", lambda *_: True),
     "one account's consent is enough": (
         decide,
         "combine_policies",

@@ -26,4 +26,4 @@ def get_owner_share(identity: IdentityService, owner: str) -> Share | None:
 
 def _has_several_accounts(identity: IdentityService) -> bool:
     snapshot = identity.replica.snapshot
-    return snapshot is not None and bool(snapshot.directory.account_records)
+    return snapshot is not None and snapshot.directory.has_other_accounts
