@@ -165,8 +165,8 @@ class NodeEngine:
             broadcaster = PeerAndWorkerBroadcaster(broadcaster, siblings.notify_identity_change)
 
         def highest_seen() -> int:
-            seen = [peer.versions.get(VERSION_NAME, 0) for peer in core.membership.peer_states()]
-            return max([siblings.announced_identity_version(), *seen])
+            seen = core.membership.highest_peer_heartbeat_value(VERSION_NAME)
+            return max(siblings.announced_identity_version(), seen)
 
         return create_identity_service(
             core.settings,

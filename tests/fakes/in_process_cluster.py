@@ -178,6 +178,9 @@ class FakeMembership:
     def peer_states(self) -> tuple[Any, ...]:
         return tuple(map(self.peer_state, self._status))
 
+    def highest_peer_heartbeat_value(self, name: str) -> int:
+        return max((peer.versions.get(name, 0) for peer in self.peer_states()), default=0)
+
     def peer_heartbeat_value(self, peer: str, name: str) -> int:
         return int(self._world.nodes[peer].membership.propagated.get(name, 0))
 

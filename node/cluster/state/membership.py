@@ -279,6 +279,9 @@ class Membership:
         known = self._peers.get(peer)
         return 0 if known is None else known.versions.get(name, 0)
 
+    def highest_peer_heartbeat_value(self, name: str) -> int:
+        return max([0, *(known.versions.get(name, 0) for known in self._peers.values())])
+
     def peer_states(self) -> tuple[PeerState, ...]:
         return tuple(self.peer_state(name) for name in self._peers)
 
