@@ -25,7 +25,7 @@ from node.app.engine import NodeEngine
 from node.app.maintenance import Maintenance
 from node.app.siblings import Siblings
 from node.base.config.drive_reserve import DEFAULT_RESERVE
-from node.base.config.feature_levels import NEWEST
+from node.base.config.feature_levels import NEWEST, PIECE_CHECKSUMS
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import HoldfastError, TargetDown, TargetFailed
 from node.base.limits import (
@@ -567,7 +567,7 @@ class InProcessCluster:
         self.drives_per_node = drives
         self.feature_levels = dict.fromkeys(self.names, feature_level)  # from a node's next start
         self.is_upgrade_finalized = True
-        self.uses_piece_checksums = True
+        self.uses_piece_checksums = feature_level >= PIECE_CHECKSUMS
         # node count of each pool
         self.pools = pools or (nodes,)
         assert sum(self.pools) == nodes

@@ -198,7 +198,9 @@ class BodyWriter:
         stripe_bytes: int,
         budget_s: float,
     ) -> StagedBody:
-        layout = StripeLayout(body.size, geometry.k, stripe_bytes)
+        in_pieces = self._cluster.uses_piece_checksums
+        piece_bytes = stripes.choose_piece_bytes(geometry.k) if in_pieces else 0
+        layout = StripeLayout(body.size, geometry.k, stripe_bytes, piece_bytes)
         placement = sorted((view.shard_at(slot, rotation), slot) for slot in range(view.n))
         rows = [ShardAssignment(shard, shard, slot) for shard, slot in placement]
         writers = ShardWriters(
@@ -222,8 +224,11 @@ class BodyWriter:
                 staged = await writers.sync(self._clock.monotonic() + budget_s)
             finally:
                 writers.close()
+        part = Part(
+            number, body.size, data_id, stripe_bytes, result.md5_hex, result.checksums, piece_bytes
+        )
         return StagedBody(
-            part=Part(number, body.size, data_id, stripe_bytes, result.md5_hex, result.checksums),
+            part=part,
             result=result,
             inline=False,
             staged=staged,

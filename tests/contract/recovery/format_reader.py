@@ -68,6 +68,13 @@ def read_range(path, offset, length):
     return b""
 
 
+def checksums_of(block, seed, piece):
+    if not piece:
+        return xxh3_128_digest(block, seed)
+    pieces = (block[at : at + piece] for at in range(0, len(block), piece))
+    return b"".join(xxh3_128_digest(each, seed // 4 + j) for j, each in enumerate(pieces))
+
+
 def open_box(key, box, context, purpose=b"holdfast data key"):
     return AESGCM(key).decrypt(box[1:13], box[13:], b"\1" + purpose + b"\0" + context)
 
@@ -126,19 +133,21 @@ class FormatReader:
         k, n = record[7:9]
         length = size - stripe * stripe_size if stripe == count - 1 else stripe_size
         frames = self.frames[name + record[0]]
+        piece, sums = 0, 16
         if not record[12]:
+            piece = part[6] if len(part) > 6 else 0
             full = -(-stripe_size // (64 * k)) * 64
             block = -(-length // k) if stripe == count - 1 else full
             path = f"shards/{data_id.hex()[:2]}/{data_id.hex()}"
-            frames = [
-                read_range(s / path, 256 + stripe * (16 + full), 16 + block) for s in self.slots
-            ]
+            full_sums, sums = (16 * -(-each // (piece or each)) for each in (full, block))
+            at = 256 + stripe * (full_sums + full)
+            frames = [read_range(s / path, at, sums + block) for s in self.slots]
         blocks = {}
         for shard in range(n):
             seed = xxh3_64_intdigest(data_id[:16] + struct.pack("<HQ", shard, stripe))
             for frame in frames:
-                if xxh3_128_digest(frame[16:], seed) == frame[:16]:
-                    blocks[shard] = frame[16:]
+                if frame[sums:] and checksums_of(frame[sums:], seed, piece) == frame[:sums]:
+                    blocks[shard] = frame[sums:]
             if len(blocks) == k:
                 return b"".join(blocks.get(s) or interpolate(blocks, s) for s in range(k))[:length]
         return None

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from erasure.stripe import HEADER_BYTES, StripeLayout
+from erasure.stripe import HEADER_BYTES
 from node.app.recovery.messages import Request
 from node.app.recovery.procedure import run_recovery
 from node.app.recovery.watch import Watch
@@ -119,7 +119,7 @@ class BuiltSet:
         self.rows = [{row_format.ROW_DRIVE: each} for each in ids]
         self.epochs: dict[bytes, bytes] = {}
 
-    def put(self, key, data, *, on=None, in_doubt=False, bucket="bucket", **fields):
+    def put(self, key, data, *, on=None, in_doubt=False, bucket="bucket", piece_bytes=0, **fields):
         """Writes a tombstone if `data` is None."""
         name = records.catalog_key(bucket, key)
         base = self.epochs.get(name, ep.ZERO)
@@ -132,6 +132,7 @@ class BuiltSet:
             etag, inline = hashlib.md5(data).hexdigest(), len(data) <= STRIPE_BYTES
             data_id = fields.pop("data_id", os.urandom(16))
             part = records.Part(1, len(data), data_id, STRIPE_BYTES, fields.pop("md5", etag))
+            part = records.replace(part, piece_bytes=0 if inline else piece_bytes)
             shape = {"k": self.k, "n": self.n, "size": len(data), "inline": inline}
             record = records.replace(record, kind=1, etag=etag, parts=(part,), **shape)
             if inline:
@@ -153,15 +154,16 @@ class BuiltSet:
         return Path(shard_file_path(str(self.drives[number]), part.data_id))
 
     def _write_files(self, part, data) -> None:
-        layout = StripeLayout(part.size, self.k, STRIPE_BYTES)
+        layout = part.layout(self.k)
         files = [bytearray(HEADER_BYTES) for _ in range(self.n)]  # as if each header were damaged
         for stripe in range(layout.stripes):
             piece, size = data[stripe * STRIPE_BYTES :][:STRIPE_BYTES], layout.block_bytes(stripe)
             blocks = (piece[row * size :][:size].ljust(size, b"\0") for row in range(self.n))
-            buffer = memoryview(bytearray().join(bytes(16) + block for block in blocks))
+            room, length = bytes(layout.checksum_bytes(stripe)), layout.frame_bytes(stripe)
+            buffer = memoryview(bytearray().join(room + block for block in blocks))
             encode_stripe(buffer, layout, stripe, self.n, part.data_id, None)
             for row, file in enumerate(files):
-                file += buffer[row * (16 + size) :][: 16 + size]
+                file += buffer[row * length :][:length]
         for number, file in enumerate(files):
             self.find_file(number, part).parent.mkdir(parents=True, exist_ok=True)
             self.find_file(number, part).write_bytes(file)

@@ -6,11 +6,11 @@ import shutil
 
 import pytest
 
-from erasure.stripe import StripeLayout
 from node.base.model import cold_storage
-from node.base.protocol.record import MOVED_GENERATION, SYSTEM_BUCKET
+from node.base.protocol.record import MOVED_GENERATION, SYSTEM_BUCKET, replace
 from node.storage_engine.catalog import row_format
 
+from .format_reader import FormatReader
 from .harness import STRIPE_BYTES, BuiltSet, flip_byte, recover
 
 
@@ -23,7 +23,8 @@ def test_an_object_returns_exactly_if_each_stripe_has_enough_shards(seed, tmp_pa
     given = rng.sample(range(n), rng.randint(k, n))
     for key in map(str, range(25)):
         data = rng.randbytes(rng.randint(STRIPE_BYTES + 1, 4 * STRIPE_BYTES))
-        (part,), layout = built.put(key, data).parts, StripeLayout(len(data), k, STRIPE_BYTES)
+        (part,) = built.put(key, data, piece_bytes=rng.choice([0, 64, 300])).parts
+        layout = part.layout(k)
         expected["bucket", key, "null"] = data
         for stripe in range(layout.stripes):
             corrupt = [number for number in given if rng.random() < 0.2]
@@ -44,6 +45,21 @@ def test_an_object_returns_exactly_if_each_stripe_has_enough_shards(seed, tmp_pa
     files = {path.name for path in tmp_path.glob("out/bucket/*")}
     assert files == {key for (_, key, _), data in expected.items() if data}
     assert not (None in expected.values() and result.summary.is_complete)
+
+
+def test_parts_of_one_object_may_differ_in_shard_format(tmp_path):
+    built, rng = BuiltSet(tmp_path, 2, 4), random.Random(1)
+    bodies = [rng.randbytes(2500) for _ in range(3)]
+    parts = tuple(
+        replace(built.put("part", body, on=(), piece_bytes=piece).parts[0], number=number)
+        for number, body, piece in zip((1, 2, 3), bodies, (0, 64, 300), strict=True)
+    )
+    built.put("key", b"", parts=parts, size=7500, inline=False)
+    drives, expected = built.save()[1:], {("bucket", "key", "null"): b"".join(bodies)}
+    for part in parts:
+        flip_byte(built.find_file(1, part), 700)
+    assert recover(drives, tmp_path / "out").versions() == expected
+    assert FormatReader(drives).read_objects() == expected
 
 
 def test_writes_in_doubt_count_only_with_a_quorum(tmp_path):

@@ -209,15 +209,19 @@ async def test_catalog_reads_do_not_wait_for_file_syncs(tmp_path: Path) -> None:
         assert await asyncio.gather(*syncs) == [drive_ops.Done()] * len(ids)
 
 
-@pytest.mark.parametrize("size", [0, 1, 5000, 20_000])
-async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size: int) -> None:
+@pytest.mark.parametrize(("size", "piece"), [(0, 0), (1, 0), (5000, 0), (20_000, 0), (20_000, 512)])
+async def test_a_deep_check_finds_one_flipped_bit_anywhere(
+    tmp_path: Path, size: int, piece: int
+) -> None:
     data_id = b"1" * 16
-    layout = StripeLayout(size_bytes=size, k=2, stripe_data_bytes=4096)
+    layout = StripeLayout(size_bytes=size, k=2, stripe_data_bytes=4096, piece_bytes=piece)
     header = frame.ShardHeader.from_layout(layout, data_id=data_id, shard=1, n=4)
     content = bytearray(header.encode())
     for block in range(layout.stripes):
         one = bytearray(layout.frame_bytes(block))
-        frame.write_checksum(memoryview(one), data_id=data_id, shard=1, block=block)
+        frame.write_checksum(
+            memoryview(one), data_id=data_id, shard=1, block=block, piece_bytes=piece
+        )
         content += one
     async with running_drive(tmp_path) as world:
         await world.stage(data_id, bytes(content))

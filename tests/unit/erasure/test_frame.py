@@ -71,10 +71,11 @@ def test_impossible_headers_are_not_written(field: str, value: object, reason: s
         ShardHeader(**{**fields, field: value}).encode()
 
 
-def test_newer_header_version_is_reported() -> None:
+@pytest.mark.parametrize(("version", "piece_bytes"), [(3, 0), (3, 64), (2, 0), (1, 64)])
+def test_newer_or_inconsistent_header_version_is_reported(version: int, piece_bytes: int) -> None:
     body = bytearray(HEADER.encode()[:-8])
-    body[8] = 2
-    with pytest.raises(ShardHeaderError, match="format version 2"):
+    body[8], body[56] = version, piece_bytes
+    with pytest.raises(ShardHeaderError, match=f"format version {version}"):
         ShardHeader.decode(bytes(body) + xxh3_64_digest(body)[::-1])
 
 

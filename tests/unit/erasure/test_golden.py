@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import struct
 from itertools import islice, permutations
 from typing import Any
 
 import pytest
+from xxhash import xxh3_64_intdigest, xxh3_128_digest
 
 from erasure.codec import Backend, Codec, backend_name
 from erasure.frame import ShardHeader, encode_inline, verify, verify_inline, write_checksum
@@ -58,6 +60,25 @@ def test_golden_frame_and_header() -> None:
     inline = encode_inline(payload, data_id=data_id, shard=shard)
     assert inline.hex() == golden["inline"]
     assert verify_inline(inline, data_id=data_id, shard=shard)
+
+
+def test_golden_frame_and_header_of_format_2() -> None:
+    golden = load("frame-2.json")
+    data_id, shard, block = bytes.fromhex(golden["data_id"]), golden["shard"], golden["block"]
+    payload, piece = bytes.fromhex(golden["payload"]), golden["piece_bytes"]
+    # As docs/reference/drive-format.md describes it.
+    seed = xxh3_64_intdigest(data_id + struct.pack("<HQ", shard, block)) // 4
+    sums = [xxh3_128_digest(payload[i * piece :][:piece], seed + i) for i in range(3)]
+    assert b"".join([*sums, payload]).hex() == golden["frame"]
+
+    layout = StripeLayout(golden["size_bytes"], golden["k"], golden["stripe_data_bytes"], piece)
+    header = ShardHeader.from_layout(layout, data_id=data_id, shard=shard, n=golden["n"])
+    assert header.encode().hex() == golden["header"]
+    assert ShardHeader.decode(bytes.fromhex(golden["header"])).layout == layout
+    frame = bytearray(48) + payload
+    write_checksum(memoryview(frame), data_id=data_id, shard=shard, block=block, piece_bytes=piece)
+    assert frame.hex() == golden["frame"]
+    assert verify(frame, data_id=data_id, shard=shard, block=block, piece_bytes=piece)
 
 
 def test_golden_placement() -> None:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+from node.base.protocol import drive_ops
 from node.services.repair.scan.report import RedundancyReport
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster
@@ -31,3 +32,14 @@ async def repair_and_check(world: InProcessCluster, turns: int) -> RedundancyRep
             await world.spawn(node.process, node.maintenance.completion_check.run_once(until))
         await asyncio.sleep(5.0)
     return world.node(1).maintenance.redundancy_scanner.last
+
+
+async def count_scrub_faults(world: InProcessCluster) -> int:
+    faults: list[str] = []
+    for node in world.up():
+        scrubber, node.metrics.count_scrub_fault = node.maintenance.scrubber, faults.append
+        for drive in node.drives:
+            overdue = drive_ops.ScrubState(finished_s=1.0)
+            drive.catalog.scrub = scrubber.states[drive.disk.drive_id] = overdue
+        await world.spawn(node.process, scrubber.run_once())
+    return len(faults)

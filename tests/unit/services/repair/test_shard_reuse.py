@@ -23,6 +23,7 @@ from tests.unit.services.objects import versioning
 from tests.unit.services.rebalance.move_ranges import move_range
 from tests.unit.services.rebalance.rebalancing import move
 from tests.unit.services.repair.overlapping_sets import OverlappingSets
+from tests.unit.services.repair.repairing import count_scrub_faults
 
 SETS = ("1a 2a 3a 4a", "1b 1a 2a 3a")  # 4a leaves, and 1b arrives
 DATA = make_data(2 * MIB + 5)
@@ -69,17 +70,6 @@ async def relocate(world: OverlappingSets, at: int = 1, **options) -> int:
     return await path.relocator.relocate(
         ("bucket", "k"), target, source, deadline=deadline, **options
     )
-
-
-async def count_scrub_faults(world: OverlappingSets) -> int:
-    faults: list[str] = []
-    for node in world.up():
-        scrubber, node.metrics.count_scrub_fault = node.maintenance.scrubber, faults.append
-        for drive in node.drives:
-            overdue = drive_ops.ScrubState(finished_s=1.0)
-            drive.catalog.scrub = scrubber.states[drive.disk.drive_id] = overdue
-        await world.spawn(node.process, scrubber.run_once())
-    return len(faults)
 
 
 async def count_files(world: OverlappingSets, index: int) -> int:
