@@ -1,7 +1,7 @@
 """Copies some shard files of a part to another set with the same code.
 
 Each shard is read from the one drive that has it, and verified. Once that fails, the rest of the part is reconstructed
-from k shards. As in a rebuild, background work proceeds in pieces and holds no read buffer between them.
+from k shards. As in a rebuild, background work proceeds in batches and holds no read buffer between them.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 from node.runtime.system.arena import Arena, SlabQuota
 from node.services.jobs.step import Step
 from node.services.repair.shard_file_rebuilder import (
-    PIECE_CONCURRENCY,
+    BATCH_CONCURRENCY,
     rebuild_stripe,
-    split_into_pieces,
+    split_into_batches,
 )
 
 
@@ -45,7 +45,7 @@ class ShardCopier:
         self._clock = sources.cluster.clock
         self._drives = dispatcher
         self._arena = arena
-        self._running_pieces = asyncio.Semaphore(PIECE_CONCURRENCY)
+        self._running_batches = asyncio.Semaphore(BATCH_CONCURRENCY)
 
     async def copy(
         self,
@@ -79,14 +79,14 @@ class ShardCopier:
             deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
             bulk=bulk,
         )
-        pieces = split_into_pieces(reader.layout) if bulk else [range(reader.layout.stripes)]
+        batches = split_into_batches(reader.layout) if bulk else [range(reader.layout.stripes)]
         with closing(writers):
             writers.start()
-            for piece in pieces:
-                if piece.start and step is not None:
+            for batch in batches:
+                if batch.start and step is not None:
                     await step.renew()
-                permit = self._running_pieces if bulk else nullcontext()
-                async with permit, aclosing(reader.read(piece)) as stripes:
+                permit = self._running_batches if bulk else nullcontext()
+                async with permit, aclosing(reader.read(batch)) as stripes:
                     async for stripe in stripes:
                         await writers.write(stripe)
             return await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S)
@@ -114,25 +114,25 @@ class _ShardReader:
         usable = online - self._cluster.slots_avoided_for_reads(found.view)
         self._failed = {shard for shard in shards if self._shard_at.index(shard) not in usable}
 
-    async def read(self, piece: range) -> AsyncGenerator[Stripe, None]:
+    async def read(self, batch: range) -> AsyncGenerator[Stripe, None]:
         if not self._failed:
             with ExitStack() as stack:
                 streams = [
-                    stack.enter_context(closing(self._open_stream(shard, piece)))
+                    stack.enter_context(closing(self._open_stream(shard, batch)))
                     for shard in self._shards
                 ]
-                while piece and (stripe := await self._copy_stripe(streams, piece.start)):
-                    piece = piece[1:]
+                while batch and (stripe := await self._copy_stripe(streams, batch.start)):
+                    batch = batch[1:]
                     yield stripe
-        if piece:
+        if batch:
             clock, n = self._cluster.clock, self._record.n
-            with closing(self._open_stripe_reader(piece)) as reader:
-                for index in piece:
+            with closing(self._open_stripe_reader(batch)) as reader:
+                for index in batch:
                     yield await rebuild_stripe(
                         self._arena, clock, reader, self._part, n, index, self._shards
                     )
 
-    def _open_stream(self, shard: int, piece: range) -> ShardStream:
+    def _open_stream(self, shard: int, batch: range) -> ShardStream:
         slot = self._found.view.slots[self._shard_at.index(shard)]
         return self._sources.open_stream(
             slot.node,
@@ -140,20 +140,20 @@ class _ShardReader:
             (shard,),
             self._part.data_id,
             self.layout,
-            piece.start,
-            piece.stop,
+            batch.start,
+            batch.stop,
             bulk=self._bulk,
         )
 
-    def _open_stripe_reader(self, piece: range) -> StripeReader:
+    def _open_stripe_reader(self, batch: range) -> StripeReader:
         return StripeReader(
             self._sources,
             self._found.view,
             self._record,
             self._part,
             self._found.holders,
-            piece.start,
-            piece.stop,
+            batch.start,
+            batch.stop,
             lambda slot, _reason: self._failed.add(self._shard_at[slot]),
             doubted=self._failed,
             bulk=self._bulk,

@@ -1,7 +1,7 @@
 """Rebuilds the shard files of one version from k other shards, and stages them on the drives that lack them.
 
-Every block that is read is verified, and only the missing shards are computed. Background repair works in pieces,
-each of which is a step of its job and needs one read per drive. The sources are opened again for each piece, so no
+Every block that is read is verified, and only the missing shards are computed. Background repair works in batches,
+each of which is a step of its job and needs one read per drive. The sources are opened again for each batch, so no
 read buffer is held while it waits for its turn. A repair that a client waits for streams the whole part instead.
 """
 
@@ -27,8 +27,8 @@ from node.runtime.interfaces import Clock
 from node.runtime.system.arena import Arena, SlabQuota
 from node.services.jobs.step import Step, get_current_step
 
-PIECE_BYTES = 16 * MIB  # of object data
-PIECE_CONCURRENCY = 3  # per process; more would exhaust the spare buffers that large reads need
+BATCH_BYTES = 16 * MIB  # of object data
+BATCH_CONCURRENCY = 3  # per process; more would exhaust the spare buffers that large reads need
 
 
 class ShardFileRebuilder:
@@ -46,7 +46,7 @@ class ShardFileRebuilder:
         self._sources = sources
         self._drives = dispatcher
         self._arena = arena
-        self._running_pieces = asyncio.Semaphore(PIECE_CONCURRENCY)
+        self._running_batches = asyncio.Semaphore(BATCH_CONCURRENCY)
         self._running_files: set[bytes] = set()
 
     async def rebuild(
@@ -60,7 +60,7 @@ class ShardFileRebuilder:
     ) -> set[int]:
         """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them.
 
-        Within a step of a job, it renews the step between pieces, unless it is `urgent`.
+        Within a step of a job, it renews the step between batches, unless it is `urgent`.
         """
         record, complete = version.record, set(slots)
         assert record is not None
@@ -100,21 +100,21 @@ class ShardFileRebuilder:
             return present
         rows = [ShardAssignment(row, shard, slot) for row, (shard, slot) in enumerate(missing)]
         shards = [row.shard for row in rows]
-        failed: set[int] = set()  # shards that later pieces read only as a last resort
+        failed: set[int] = set()  # shards that later batches read only as a last resort
 
         def note_failure(slot: int, reason: str) -> None:
             failed.add(view.shard_at(slot, record.rotation))
             report_source(slot, reason)
 
-        def open_reader(piece: range) -> StripeReader:
+        def open_reader(batch: range) -> StripeReader:
             return StripeReader(
                 self._sources,
                 view,
                 record,
                 part,
                 holders | present,
-                piece.start,
-                piece.stop,
+                batch.start,
+                batch.stop,
                 note_failure,
                 exclude=slots - present,
                 doubted=failed,
@@ -134,9 +134,9 @@ class ShardFileRebuilder:
             bulk=step is not None,
         )
 
-        async def rebuild_piece(piece: range) -> None:
-            with closing(open_reader(piece)) as reader:
-                for stripe in piece:
+        async def rebuild_batch(batch: range) -> None:
+            with closing(open_reader(batch)) as reader:
+                for stripe in batch:
                     await writers.write(
                         await rebuild_stripe(
                             self._arena, self._clock, reader, part, view.n, stripe, shards
@@ -146,13 +146,13 @@ class ShardFileRebuilder:
         with closing(writers):
             writers.start()
             if step is None:
-                await rebuild_piece(range(layout.stripes))
+                await rebuild_batch(range(layout.stripes))
             else:
-                for piece in split_into_pieces(layout):
-                    if piece.start:
+                for batch in split_into_batches(layout):
+                    if batch.start:
                         await step.renew()
-                    async with self._running_pieces:
-                        await rebuild_piece(piece)
+                    async with self._running_batches:
+                        await rebuild_batch(batch)
             return present | await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S)
 
     async def _find_intact_files(
@@ -194,9 +194,9 @@ async def rebuild_stripe(
     return Stripe(stripe, slab, size)
 
 
-def split_into_pieces(layout: StripeLayout) -> list[range]:
+def split_into_batches(layout: StripeLayout) -> list[range]:
     count = min(
-        PIECE_BYTES // layout.stripe_data_bytes, stripes.stripes_per_batch(layout, bulk=True)
+        BATCH_BYTES // layout.stripe_data_bytes, stripes.stripes_per_batch(layout, bulk=True)
     )
     count = max(count, 1)
     every = range(layout.stripes)

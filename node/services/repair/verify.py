@@ -12,7 +12,7 @@ from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 
-PIECE_BYTES = 8 * MIB  # a drive cannot read a whole large file within the timeout of one request
+BATCH_BYTES = 8 * MIB  # a drive cannot read a whole large file within the timeout of one request
 
 
 async def verify_version(
@@ -27,25 +27,25 @@ async def verify_version(
     intact, damaged_by_part = set(found.holders), []
     for part in found.record.parts:
         if part.size:
-            good, damaged = await _verify_in_pieces(cluster, found, part, trusted)
+            good, damaged = await _verify_in_batches(cluster, found, part, trusted)
             intact &= good
             damaged_by_part.append(damaged)
     damaged = set.intersection(*damaged_by_part) if damaged_by_part else set()
     return intact, damaged | (found.responses.keys() - found.holders)
 
 
-async def _verify_in_pieces(
+async def _verify_in_batches(
     cluster: Cluster, found: LookupResult, part: Part, trusted: frozenset[int]
 ) -> tuple[set[int], set[int]]:
     assert found.record is not None
     size = part.layout(found.record.k).shard_file_bytes
-    unread = trusted if found.record.inline or size <= PIECE_BYTES else found.holders
+    unread = trusted if found.record.inline or size <= BATCH_BYTES else found.holders
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     intact, damaged = await verify_part(cluster, found, part, trusted=unread, deadline=deadline)
     blocks = dict.fromkeys((intact & unread) - trusted, 0)
     while blocks:
         scans = {
-            slot: (drive_ops.ShardScan(part.data_id, size, block, PIECE_BYTES),)
+            slot: (drive_ops.ShardScan(part.data_id, size, block, BATCH_BYTES),)
             for slot, block in blocks.items()
         }
         deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S

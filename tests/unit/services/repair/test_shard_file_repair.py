@@ -1,4 +1,4 @@
-"""Tests that shard files are rebuilt exactly, in pieces that are steps of the job, with one read per piece."""
+"""Tests that shard files are rebuilt exactly, in batches that are steps of the job, with one read per batch."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from tests.fakes.in_process_cluster import FakeUpload, InProcessCluster, make_da
 from tests.unit.services.objects.shard_faults import corrupt_file, no_buffer_is_held
 
 SIZE = 14 * MIB + 77  # 15 stripes
-PIECES = 3
+BATCHES = 3
 
 
 @pytest.fixture(autouse=True)
-def use_small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shard_file_rebuilder, "PIECE_BYTES", 6 * MIB)
+def use_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shard_file_rebuilder, "BATCH_BYTES", 6 * MIB)
 
 
 class RecordedRepair:
@@ -88,13 +88,13 @@ def read_files(world: InProcessCluster, slots: list[int]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("slots", [[1], [2, 5, 12, 13, 14, 15]])
-def test_each_piece_is_a_step_with_one_read_per_source(slots: list[int]) -> None:
+def test_each_batch_is_a_step_with_one_read_per_source(slots: list[int]) -> None:
     async def scenario(world: InProcessCluster) -> None:
         intact = await store_and_damage(world, slots)
         repair = RecordedRepair(world, gap_s=2.0)
         assert (await repair.run(slots)).repaired == set(slots)
         assert read_files(world, slots) == intact
-        assert (repair.reads_by_step, repair.reads_outside_steps) == ([8] * PIECES, 0)
+        assert (repair.reads_by_step, repair.reads_outside_steps) == ([8] * BATCHES, 0)
         await no_buffer_is_held(world)
 
     simulate(scenario)
@@ -146,7 +146,7 @@ def test_repair_outside_a_job_writes_the_same_files() -> None:
     simulate(scenario)
 
 
-def test_corrupt_source_is_replaced_and_later_pieces_avoid_it() -> None:
+def test_corrupt_source_is_replaced_and_later_batches_avoid_it() -> None:
     async def scenario(world: InProcessCluster) -> None:
         intact = await store_and_damage(world, [15])
         corrupt_file(world.disk(0), at=300_000)  # a local source, in the third stripe
@@ -176,7 +176,7 @@ def test_object_found_unreadable_after_the_deadline_gets_its_record() -> None:
         await store_and_damage(world, [*range(8), 15])  # in the last stripe
         repair = RecordedRepair(world, gap_s=REPAIR_DEADLINE_S * 0.6)
         assert (await repair.run([15], bare=True)).repaired == {15}
-        assert len(repair.reads_by_step) == PIECES
+        assert len(repair.reads_by_step) == BATCHES
 
     simulate(scenario)
 

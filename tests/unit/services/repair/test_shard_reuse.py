@@ -174,7 +174,7 @@ def test_damage_is_repaired_before_the_old_copy_is_deleted(when: str) -> None:
 
 @pytest.mark.parametrize("is_corrupt", [False, True])
 def test_file_that_is_too_large_for_one_request_is_verified(is_corrupt: bool, monkeypatch) -> None:
-    monkeypatch.setattr(verify, "PIECE_BYTES", MIB // 2)
+    monkeypatch.setattr(verify, "BATCH_BYTES", MIB // 2)
 
     async def scenario(world: OverlappingSets) -> None:
         world.set_weights(0, 1)
