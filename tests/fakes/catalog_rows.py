@@ -54,6 +54,15 @@ def write_keys(
         catalog.engine.sync_wal()
 
 
+def raise_floors(world: InProcessCluster) -> None:
+    """Raises every drive's floor by one step, as the collection of a tombstone does."""
+    for node in world.up():
+        for drive in node.drives:
+            above = ep.make_epoch(ep.epoch_number(drive.catalog.floor) + 1, bytes(ep.ATTEMPT_BYTES))
+            drive.catalog.advance_epoch_floor(ep.round_up_floor(above))
+            drive.catalog.write_pending_batch()
+
+
 @dataclass
 class Work:
     """The catalog rows read, the drive operations by name, and the requests between nodes."""

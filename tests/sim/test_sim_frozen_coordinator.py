@@ -9,6 +9,7 @@ import pytest
 
 from node.base.limits import LOCK_LEASE_S
 from node.cluster.quorum.fencing import KeyFencer
+from node.services.objects.version_records import VersionRecords
 from tests.sim.branch import run_in_fork
 from tests.sim.version_requests import CASES, KeyHistory
 from tests.sim.world import simulate
@@ -83,6 +84,8 @@ def test_frozen_coordinator_of_any_request_undoes_nothing(case):
 
 
 def test_unfenced_write_is_found(monkeypatch):
+    # The drives' own copy needs no check here (test_sim_without_locks has the cases where it does).
+    monkeypatch.setattr(VersionRecords, "_copy_on_drives", lambda *_: asyncio.sleep(0, False))
     monkeypatch.setattr(KeyFencer, "check_token", lambda *_: asyncio.sleep(0))
     with pytest.raises(AssertionError, match="not linearizable"):
         freeze_at_every_message("locked", "put", ["delete c"])

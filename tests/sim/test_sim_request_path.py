@@ -17,10 +17,20 @@ pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[2]
 PRODUCT = tuple(f"{ROOT / package}/" for package in ("node", "erasure", "locks", "iam"))
 REQUESTS = 40
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 @pytest.mark.parametrize(("method", "most"), [("PUT", (314, 1200)), ("GET", (210, 630))])
 def test_small_request_path_stays_short(method, most):
+    check_path(method, "new" if method == "PUT" else "old", most)
+
+
+@pytest.mark.parametrize(("keys", "most"), [("new", (420, 1990)), ("old", (490, 3380))])
+def test_versioned_put_path_stays_short(keys, most):
+    check_path("PUT", keys, most, is_versioned=True)
+
+
+def check_path(method, keys, most, *, is_versioned=False):
     entered = Counter()
 
     def count(frame, event, _):
@@ -37,12 +47,15 @@ def test_small_request_path_stays_short(method, most):
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        if is_versioned:
+            query = [("versioning", "")]
+            await world.client.request(1, "PUT", "/bucket", query=query, body=VERSIONING)
         await requests(world, "PUT", "old")
         for number in world.boxes:
             await world.engine(number).runner.stop()
         sys.setprofile(count)
         try:
-            await requests(world, method, "new" if method == "PUT" else "old")
+            await requests(world, method, keys)
         finally:
             sys.setprofile(None)
 

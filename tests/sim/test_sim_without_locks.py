@@ -9,9 +9,12 @@ import asyncio
 import contextvars
 import itertools
 import random
+from unittest import mock
 
 import pytest
 
+from node.base.errors import QuorumLost
+from node.base.protocol.drive_ops import CommitCopy
 from node.cluster.quorum import coordinator, key_locks
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.fencing import KeyFencer
@@ -22,6 +25,8 @@ from node.services.buckets.listing import KeyLister
 from node.services.objects import batch_delete, versions
 from node.services.objects.multipart import MultipartUploader
 from node.services.objects.version_records import VersionRecords
+from node.storage_engine.catalog.key_ops import KeyOps
+from tests.fakes.catalog_rows import raise_floors
 from tests.fakes.in_process_cluster import simulate
 from tests.sim.version_requests import CASES, KeyHistory
 
@@ -30,7 +35,7 @@ STEPS = {
     KeyLister: ("list_entries",),
     key_locks.KeyLocks: ("acquire",),
     WriteCoordinator: ("write",),
-    GroupCommitter: ("commit",),
+    GroupCommitter: ("commit", "commit_one"),
 }
 SHAPES = {
     "one-drive": {"nodes": 1, "drives": 1},
@@ -39,6 +44,7 @@ SHAPES = {
     "moving": {"nodes": 2, "drives": 1, "pools": (1, 1)},
     "step": {"nodes": 2, "drives": 1, "pools": (1, 1), "has_layout": True},
 }
+IN_FILES = 400_000  # too large for inline shards, whose copy fails once their source is dropped
 after_step = contextvars.ContextVar("after_step", default=None)
 
 
@@ -78,6 +84,15 @@ async def new_history(world, setup, requests, size=10):
     return history
 
 
+async def interrupt_a_save_below_the_floor(world, history):
+    """Leaves the current version with a noncurrent record, whose next epochs are below the drives' floor."""
+    with mock.patch.object(WriteCoordinator, "write", side_effect=QuorumLost("interrupted")):
+        await history.run(1, "put")
+    del history.events[-1]
+    await asyncio.sleep(0.1)  # commit notifications
+    raise_floors(world)
+
+
 def start(history, node, requests, pause):
     async def run():
         after_step.set(pause)
@@ -105,11 +120,13 @@ async def overtake(history, request, step, others):
     return has_stopped
 
 
-def overtake_at_every_step(setup, request, sequences, shape="one-drive"):
+def overtake_at_every_step(setup, request, sequences, shape="one-drive", prepare=None, size=10):
     async def scenario(world):
         for others in sequences:
             for step in range(200):
-                history = await new_history(world, setup, request + others)
+                history = await new_history(world, setup, request + others, size)
+                if prepare is not None:
+                    await prepare(world, history)
                 if not await overtake(history, request, step, others):
                     break
             assert 1 < step < 199
@@ -138,6 +155,36 @@ def test_request_that_is_overtaken_at_any_step_undoes_nothing(case, shape):
 def test_key_move_that_is_overtaken_at_any_step_undoes_nothing():
     sequences = ["delete c, tag b", "tag c, hold c, put", "move, bulk-delete b c"]
     overtake_at_every_step("locked", "move", sequences, "moving")
+
+
+def overtake_a_save(shape, prepare, size):
+    sequences = ["delete c", "bulk-delete c", "tag c, retain c, put", "put, delete c"]
+    overtake_at_every_step("locked", "put", sequences, shape, prepare, size)
+
+
+@pytest.mark.ci_cases("*-interrupt*-400000", "cluster-None-10")
+@pytest.mark.system
+@pytest.mark.parametrize("size", [10, IN_FILES])
+@pytest.mark.parametrize("prepare", [None, interrupt_a_save_below_the_floor])
+@pytest.mark.parametrize("shape", ["one-drive", "mirror", "cluster"])
+def test_late_save_undoes_nothing(shape, prepare, size):
+    overtake_a_save(shape, prepare, size)
+
+
+@pytest.mark.parametrize("shape", ["one-drive", "cluster"])
+def test_save_on_a_floor_needs_the_token_check(shape, monkeypatch):
+    if shape == "cluster":
+        monkeypatch.setattr(KeyFencer, "check_token", lambda *_: asyncio.sleep(0))
+    else:
+        commit = KeyOps.commit
+
+        def commit_unchecked(self, op):
+            is_copy = isinstance(op, CommitCopy)
+            return commit(self, CommitCopy(op.key, op.record, op.source) if is_copy else op)
+
+        monkeypatch.setattr(KeyOps, "commit", commit_unchecked)
+    with pytest.raises(AssertionError, match="not linearizable"):
+        overtake_a_save(shape, interrupt_a_save_below_the_floor, IN_FILES)
 
 
 def test_delete_of_a_moving_version_notices_its_promotion():
@@ -198,8 +245,10 @@ def run_random_cases(shape, seeds):
         setup = rng.choice([case[0] for case in CASES])
         clients = [draw_requests(rng, setup) for _ in range(3)] + ["move"] * (len(world.pools) > 1)
         history = await new_history(
-            world, setup, "".join(clients), rng.choice([10] * 7 + [400_000])
+            world, setup, "".join(clients), rng.choice([10] * 7 + [IN_FILES])
         )
+        if len(world.pools) == 1 and setup in ("locked", "single") and rng.random() < 0.5:
+            await interrupt_a_save_below_the_floor(world, history)
         await asyncio.gather(*(start(history, n, one, pause) for n, one in enumerate(clients, 1)))
         await asyncio.sleep(2)  # a replica may be ordered in the background
         await history.check(1)
@@ -224,7 +273,7 @@ def test_concurrent_requests_are_linearizable(shape, count):
 @pytest.mark.parametrize(
     ("owner", "rule", "case"),
     [
-        (KeyFencer, "check_token", ("locked", "put", ["tag c, retain c, put"])),
+        (KeyFencer, "check_token", ("locked", "put", ["tag c, retain c, put"], "moving")),
         (VersionRecords, "delete_under_token", ("locked", "put", ["delete c"])),
         (VersionRecords, "keep_noncurrent", ("locked", "delete c", ["tag b"])),
         (MultipartUploader, "stop_completions", ("unversioned", "complete", ["abort"])),

@@ -114,7 +114,9 @@ def build_object_store(
         cluster, lookup, writer, body_writer, uploads, core.rng, repairer, relocator, encrypter
     )
     version_finder = VersionFinder(lookup, lister)
-    versions = VersionStore(cluster, lookup, writer, version_finder, shared_data, relocator)
+    versions = VersionStore(
+        cluster, lookup, writer, path.group_committer, version_finder, shared_data, relocator
+    )
     version_deleter = VersionBatchDeleter(
         cluster, lookup, lister, buckets, path.group_committer, writer.fencer
     )

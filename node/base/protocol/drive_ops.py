@@ -82,13 +82,15 @@ class Commit(msgspec.Struct, array_like=True, frozen=True, tag=3):
 class CommitCopy(msgspec.Struct, array_like=True, frozen=True, tag=45):
     """A Commit that reuses the inline shard of another version on the same drive.
 
-    `source` is that version's key and epoch. Fails with NOT_FOUND if the shard is needed but missing.
+    `source` is that version's key and epoch. Fails with NOT_FOUND if the shard is needed but missing, or with
+    `if_newest`, if that key was written or fenced since. Release 0.3.0 ignores `if_newest`, so it is for local drives.
     """
 
     key: bytes
     record: bytes
     source: tuple[bytes, bytes]
     view: int = 0
+    if_newest: bool = False
 
 
 class CommitNotice(msgspec.Struct, array_like=True, frozen=True):

@@ -49,7 +49,7 @@ class CommitAttempt:
         "_regardless_until", "_requests", "_resent_to", "_round", "_shards", "_staged", "_usual_yes",
         "_view_number", "accepted", "began", "contacted", "full", "gone", "has_met_seal", "highest",
         "is_found_aborted", "is_unanimous", "key", "no", "pending", "quorum", "record", "resend_until",
-        "skipped", "source", "uncertain", "unstaged", "view", "yes",
+        "skipped", "source", "source_must_be_newest", "uncertain", "unstaged", "view", "yes",
     )  # fmt: skip
 
     def __init__(
@@ -90,7 +90,8 @@ class CommitAttempt:
         self._view_number = cluster.set_replacement_count(view)
         self._shards = shards
         self._staged = staged
-        self.source: tuple[bytes, bytes] | None = None  # see drive_ops.CommitCopy; groups only
+        self.source: tuple[bytes, bytes] | None = None  # see drive_ops.CommitCopy
+        self.source_must_be_newest = False
         self._round: Round | None = None
         self._locks: list[tuple[str, bytes]] = []  # lock replies not yet given to the round
         self._regardless_until: float | None = None  # set once the lock no longer matters
@@ -196,7 +197,8 @@ class CommitAttempt:
         """Returns the encoded operation for each slot."""
         key, record, view, n = self.key, self._encoded, self._view_number, self.view.n
         if self.source is not None:
-            return [drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))] * n
+            copy = drive_ops.CommitCopy(key, record, self.source, view, self.source_must_be_newest)
+            return [drive_ops.encode(copy)] * n
         if (shards := self._shards) is None:
             return [drive_ops.encode(drive_ops.Commit(key, record, b"", view))] * n
         return [drive_ops.encode(drive_ops.Commit(key, record, shards[s], view)) for s in range(n)]

@@ -7,7 +7,7 @@ and retries. Otherwise, once all responses are in or the deadline passes, the ou
 with 503 and makes no new attempt. The lock only orders writers. Safety comes from the base check on the drives, so
 losing the lock during a write is harmless.
 
-If the base can be guessed (node.cluster.quorum.epoch_cache), a write takes one round: COMMIT carries the lock request,
+With a token or a guessed base (node.cluster.quorum.epoch_cache), a write takes one round: COMMIT has the lock request,
 and a node contacts its drives only if its lock server grants it. Drives refuse a wrong guess and return the highest
 epochs for the next attempt. If another writer holds the lock, the write queues for it and then contacts the skipped
 drives. They have accepted the holder's write by then, so the attempt is decided before a new one begins.
@@ -160,10 +160,11 @@ class WriteCoordinator:
                 guess = None
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
-        if guess is not None and guess.likely:
+        expected = guess.base if guess is not None and guess.likely else token
+        if expected and confirm is None:
             if self._cluster.is_set_responsive(view):
-                # 1. The base can be guessed: lock and commit in one round.
-                attempt = self.new_attempt(view, key, make_record, guess.base, shards, staged)
+                # 1. The base is known or can be guessed: lock and commit in one round.
+                attempt = self.new_attempt(view, key, make_record, expected, shards, staged)
                 try:
                     locked = await self._lock_and_commit(attempt, name, deadline)
                 except BaseException:
@@ -171,11 +172,11 @@ class WriteCoordinator:
                         self.write_observer.note_write(name)
                     raise
                 attempt = None if locked is None else attempt
-            elif not skip_absent:
+            elif not skip_absent and not token:
                 # 2. The base can be guessed, but a node is unresponsive: lock first. Two concurrent writers could
                 #    otherwise split the remaining votes so that neither is accepted or refused.
                 locked = await self.locks.acquire(view, key, name, False, deadline)
-                locked.highest = guess.base
+                locked.highest = expected
         if locked is None:
             # 3. Lock and read the highest epochs in one round, then commit.
             epochs = former is None and (condition is None or skip_absent)

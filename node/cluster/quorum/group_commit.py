@@ -50,6 +50,7 @@ class PlannedWrite:
     base: bytes
     source: tuple[bytes, bytes] | None = None
     shards: Mapping[int, bytes] | None = None  # framed inline shards by slot
+    source_must_be_newest: bool = False
 
 
 Outcome = Record | HoldfastError
@@ -116,7 +117,24 @@ class GroupCommitter:
         key = records.catalog_key(*write.name)
         attempt = self._writer.new_attempt(view, key, write.make, write.base, write.shards, None)
         attempt.source = write.source
+        attempt.source_must_be_newest = write.source_must_be_newest
         return attempt
+
+    async def commit_one(self, view: SetView, write: PlannedWrite, *, deadline: float) -> bool:
+        """Commits one record without its lock. Returns False if it is permanently dead, and raises if it is in doubt.
+
+        Its commit notification waits for those of other single writes, which saves a message to each drive.
+        """
+        if (observer := self._writer.write_observer) is not None:
+            observer.check_write(write.name)
+        attempt = self._new_attempt(view, write)
+        await check_write_quorum(self._cluster, view, (attempt.key,), deadline)
+        try:
+            attempt.send(self._cluster.members_by_preference(view), deadline=deadline)
+            return await self._writer.await_outcome(attempt, LockedKey("", b""), deadline)
+        finally:
+            if (observer := self._writer.write_observer) is not None:
+                observer.note_write(write.name)
 
     async def commit_omitting_conflicts(
         self, view: SetView, writes: Mapping[int, PlannedWrite], *, deadline: float

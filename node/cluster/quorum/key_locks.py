@@ -83,17 +83,29 @@ class KeyLocks:
 
     # ---- lock and highest epochs --------------------------------------------------------------------------
     async def acquire(
-        self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
+        self,
+        view: SetView,
+        key: bytes,
+        name: tuple[str, str],
+        epochs: bool,
+        deadline: float,
+        *,
+        resource: str = "",
     ) -> LockedKey:
-        """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking."""
+        """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking.
+
+        `resource` is locked in place of the key's write lock.
+        """
+        resource = resource or key_lock_resource(name)
         reachability = self._cluster.reachability(view)
         if not reachability.do_all_members_lock:
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
-            return await self.wait_for_lock_and_read_epochs(view, key, name, epochs, deadline)
+            return await self.wait_for_lock_and_read_epochs(
+                view, key, name, epochs, deadline, resource=resource
+            )
         wait_s = min(
             self._cluster.backpressure.extend(LOCK_ATTEMPT_S), deadline - self._clock.monotonic()
         )
-        resource = key_lock_resource(name)
         request, release = self.encode_acquire_and_release(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, drive_ops.KeyState] = {}
@@ -136,7 +148,7 @@ class KeyLocks:
                 "needed"
             )
         return await self.wait_for_lock_and_read_epochs(
-            view, key, name, epochs, deadline, taken=lost_to_others
+            view, key, name, epochs, deadline, taken=lost_to_others, resource=resource
         )
 
     async def wait_for_lock(
@@ -194,9 +206,10 @@ class KeyLocks:
         deadline: float,
         *,
         taken: bool = False,
+        resource: str = "",
     ) -> LockedKey:
         """Queues for a lock that is held (`taken`) or that timed out, then reads the highest epochs if `epochs`."""
-        resource, label = key_lock_resource(name), lock_metric_label(name)
+        resource, label = resource or key_lock_resource(name), lock_metric_label(name)
         held = await self.wait_for_lock(resource, label, taken=taken, deadline=deadline)
         locked = LockedKey(resource, b"", held)
         try:

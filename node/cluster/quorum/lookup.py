@@ -366,6 +366,14 @@ class QuorumLookup:
                 versions[key] = one
         return versions
 
+    def evaluate_key_states(
+        self, view: SetView, key: bytes, states: Mapping[int, drive_ops.KeyState]
+    ) -> LookupResult | None:
+        """Returns the version, without data, that states by slot show, or None if the key needs `find`."""
+        collected = LookupResponses(view, key)
+        collected.add_replies(states.items())
+        return self._build_conclusive_results((collected,)).get(key)
+
     async def read_key_states(
         self, view: SetView, key: bytes, *, fence: bytes = b"", deadline: float
     ) -> dict[int, drive_ops.KeyState]:

@@ -3,6 +3,7 @@
 The current record is written under a fencing token (node.cluster.quorum.fencing). A noncurrent record is written in
 three steps: fix its base epoch, check the current record, and commit on that base. Every request that invalidates the
 check also writes the noncurrent record, so the drives refuse a commit that comes after it (decision 0037).
+Saving the current version, which every overwrite does, has shorter forms of these steps (decision 0085).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
+from node.base.errors import OutcomeUnknown
 from node.base.model.buckets import BucketInfo
 from node.base.model.conditions import (
     ConcurrentWrite,
@@ -18,12 +20,13 @@ from node.base.model.conditions import (
     build_unchanged_condition,
 )
 from node.base.model.versions import is_object_or_delete_marker, sort_key_of, version_id_or_null
+from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.fencing import shared_token_of
-from node.cluster.quorum.group_commit import tombstone_factory
+from node.cluster.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone_factory
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.objects.metadata_committer import MetadataCommitter, Shards
 from node.services.objects.version_names import KeyLocation
@@ -39,6 +42,7 @@ class VersionRecords:
     cluster: Cluster
     lookup: QuorumLookup
     writer: WriteCoordinator
+    group_committer: GroupCommitter
     metadata_committer: MetadataCommitter
     relocator: KeyRelocator
     placed: KeyLocation
@@ -76,10 +80,55 @@ class VersionRecords:
         return partial(self.writer.fencer.check_token, view, key, token, self.deadline)
 
     async def save_as_noncurrent(self, current: LookupResult, token: bytes) -> None:
-        """Copies the current version to its noncurrent record. Idempotent."""
-        assert current.record is not None
-        key = self.placed.noncurrent_catalog_key(sort_key_of(current.record))
+        """Copies the current version, read with or without its shards, to its noncurrent record. Idempotent."""
+        record = current.record
+        assert record is not None
+        key = self.placed.noncurrent_catalog_key(sort_key_of(record))
+        if self._is_intact(current) and await self._copy_on_drives(current, key, token):
+            return
+        if record.inline and not current.inline_shards():
+            current = await self.read()
+            build_unchanged_condition(record)(current.record)
         await self._copy(current, key, confirm=self._build_token_check(token))
+
+    def _is_intact(self, found: LookupResult) -> bool:
+        """Returns whether, as far as is known, every drive can copy the version itself."""
+        return (
+            self.placed.previous_erasure_set is None
+            and len(found.holders) == len(found.responses)
+            and not any(entry.bare for state in found.responses.values() for entry in state.entries)
+            and self.cluster.is_set_responsive(found.view)
+        )
+
+    async def _copy_on_drives(self, current: LookupResult, key: bytes, token: bytes) -> bool:
+        """Makes each drive copy its own record and inline shard to `key`. Returns whether that is committed."""
+        record, view = current.record, current.view
+        assert record is not None
+        copy = records.replace(record, bucket_generation=0)
+        base = max(state.floor for state in current.responses.values())
+        # With one or two drives, every write and fence reaches all of them, so each can check the token itself.
+        do_drives_check = view.is_local and view.n <= 2 and token == record.epoch
+        # Every write is above the base zero, so that needs no check. This is not true of a floor: after an
+        # interrupted save from before the floor, the record's later epochs can stay below it.
+        if not do_drives_check and base != ep.ZERO:
+            states = await self.lookup.read_key_states(view, key, deadline=self.deadline)
+            base, *others = {state.highest for state in states.values()}
+            if others:
+                return False  # too few drives may know the highest one
+            await self._build_token_check(token)()
+        write = PlannedWrite(
+            records.split_catalog_key(key),
+            lambda epoch, base: records.replace(copy, epoch=epoch, base=base),
+            base,
+            (current.key, record.epoch),
+            source_must_be_newest=do_drives_check,
+        )
+        try:
+            return await self.group_committer.commit_one(view, write, deadline=self.deadline)
+        except OutcomeUnknown:
+            if self.cluster.clock.monotonic() >= self.deadline:
+                raise
+            return False  # another copy of the same version may replace it, whatever its outcome
 
     async def delete_under_token(self, key: bytes, token: bytes) -> None:
         """Writes a tombstone even if the noncurrent record is absent, because a delayed commit could create it."""

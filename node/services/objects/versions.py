@@ -57,6 +57,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
+from node.cluster.quorum.group_commit import GroupCommitter
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.objects.metadata_committer import MetadataCommitter
 from node.services.objects.version_finder import VersionFinder
@@ -108,14 +109,18 @@ class VersionStore:
         cluster: Cluster,
         lookup: QuorumLookup,
         writer: WriteCoordinator,
+        group_committer: GroupCommitter,
         finder: VersionFinder,
         shared_data: MetadataCommitter,
         relocator: KeyRelocator,
     ) -> None:
         self._cluster = cluster
+        self._lookup = lookup
         self._writer = writer
         self._finder = finder
-        self.open_records = partial(VersionRecords, cluster, lookup, writer, shared_data, relocator)
+        self.open_records = partial(
+            VersionRecords, cluster, lookup, writer, group_committer, shared_data, relocator
+        )
 
     async def write_new_version(
         self,
@@ -137,6 +142,7 @@ class VersionStore:
         that the replica is newer than the current version.
         """
         replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
+        prepared: LookupResult | None = None  # the current record, if it came with the lock
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED if replica is None else not replaces_null
         stored = self.open_records(placed, info, deadline)
@@ -170,7 +176,7 @@ class VersionStore:
             await confirm_all()
 
         async def attempt(is_retry: bool) -> Record:
-            current = await stored.read()
+            current = await stored.read() if is_retry or prepared is None else prepared
             existing = current.record if is_object_or_delete_marker(current.record) else None
             if (
                 replica is not None
@@ -182,7 +188,10 @@ class VersionStore:
                 condition(existing)
             make_version = next_version_record_factory(make, info, placed.key, existing, replica)
             if existing is None:
-                return await write(current.key, make_version)
+                if current is not prepared or not current.is_safe_to_overwrite:
+                    return await write(current.key, make_version)
+                await confirm_all()
+                return await write(current.key, make_version, current.highest_epoch)
             if replica is not None and sort_key_of(existing) < replica.version_id:
                 async with self._keeping_newest_current(stored):
                     key = placed.noncurrent_catalog_key(replica.version_id)
@@ -206,8 +215,19 @@ class VersionStore:
                     await stored.delete_noncurrent(key)
             return written
 
-        async with self.lock_key(placed, deadline):
+        if placed.previous_erasure_set is not None:  # the record may still be there
+            async with self.lock_key(placed, deadline):
+                return await _retry_if_overtaken(attempt)
+        locks, view, key = self._writer.locks, placed.view, placed.catalog_key
+        name = placed.bucket, placed.key
+        locked = await locks.acquire(
+            view, key, name, True, deadline, resource=version_lock_resource(*name)
+        )
+        try:
+            prepared = self._lookup.evaluate_key_states(view, key, locked.states)
             return await _retry_if_overtaken(attempt)
+        finally:
+            locks.unlock_on_all_servers(locked)
 
     async def _find_replica(self, stored: VersionRecords, replica: ReplicaOrigin) -> Record | None:
         """Returns the replica if an earlier request has stored it, and finishes that request."""

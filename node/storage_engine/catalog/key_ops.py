@@ -192,9 +192,7 @@ class KeyOps:
         if isinstance(op, drive_ops.Commit):
             shard = op.shard
         else:
-            shard = (
-                self._read_copy_source_shard(*op.source) if record.inline and record.size else b""
-            )
+            shard = self._read_copy_source(op, has_shard=record.inline and record.size > 0)
         row = row_format.EntryRow(
             epoch, record.base, op.record, row_format.encode_inline_shard_field(shard)
         )
@@ -243,8 +241,15 @@ class KeyOps:
             catalog.alone[key] = (epoch, rec.usage_contribution(record))
         return drive_ops.CommitVote(True, after.highest), True
 
-    def _read_copy_source_shard(self, key: bytes, epoch: bytes) -> drive_ops.Shard:
+    def _read_copy_source(self, op: drive_ops.CommitCopy, *, has_shard: bool) -> drive_ops.Shard:
+        if not (has_shard or op.if_newest):
+            return b""
+        key, epoch = op.source
         register = self._catalog.load_key_state(key)
+        if op.if_newest and register.highest != epoch:
+            raise DriveError(DriveFault.NOT_FOUND, "the version to copy is no longer the newest")
+        if not has_shard:
+            return b""
         entry = register.find_entry(epoch)
         shard = b"" if entry is None else self._catalog.read_inline_shard(key, entry)
         if not shard:

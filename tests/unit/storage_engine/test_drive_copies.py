@@ -56,6 +56,30 @@ def test_copy_fails_without_the_source_shard(held):
         assert shards(one, KEPT) == []
 
 
+@pytest.mark.parametrize(
+    "later",
+    [
+        drive_ops.Fence(KEY, DELETED),
+        drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0))),
+    ],
+    ids=["fence", "commit"],
+)
+@pytest.mark.parametrize("is_duplicate", [False, True])
+def test_copy_of_the_newest_version_fails_after_a_later_write(later, is_duplicate):
+    copy = drive_ops.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN), if_newest=True)
+    with drive() as one:
+        one.run(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
+        if is_duplicate:
+            one.run(copy)
+        one.run(later)
+        if is_duplicate:
+            assert one.run(copy)[0].accepted
+        else:
+            with pytest.raises(DriveError):
+                one.run(copy)
+        assert shards(one, KEPT) == [b"shard"] * is_duplicate
+
+
 def test_fence_after_a_copy_is_enforced():
     with drive() as one:
         one.run(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
