@@ -13,6 +13,29 @@ def read_all(descriptor: int, views: list[memoryview], offset: int) -> int:
     return done
 
 
+def read_extents(descriptor: int, extents: list[tuple[int, memoryview]]) -> int:
+    """Fills each (offset, buffer) in order, up to the first incomplete one. Returns the bytes read."""
+    runs: list[tuple[int, list[memoryview]]] = []  # of adjacent extents
+    ends: list[int] = []
+    for offset, view in extents:
+        if ends and ends[-1] == offset:
+            runs[-1][1].append(view)
+            ends[-1] += len(view)
+        else:
+            runs.append((offset, [view]))
+            ends.append(offset + len(view))
+    if len(runs) > 1:
+        # The caller skips bytes, and the kernel's read-ahead would fetch up to megabytes of them.
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_RANDOM)
+    done = 0
+    for (offset, views), end in zip(runs, ends, strict=True):
+        count = read_all(descriptor, views, offset)
+        done += count
+        if offset + count < end:
+            break
+    return done
+
+
 def write_all(descriptor: int, views: list[memoryview], offset: int) -> None:
     while any(views):
         count = os.pwritev(descriptor, views, offset)

@@ -398,12 +398,14 @@ class MemoryDrive:
                 if op.data_id in catalog.staged:
                     self._drop_staged(op.data_id)
             case drive_ops.ShardRead():
-                at = op.offset
-                for length, arena_offset in ((op.length, op.arena_offset), *op.more):
+                done = 0
+                for at, length, arena_offset in ((op.offset, op.length, op.arena_offset), *op.more):
                     with memoryview(self._file(op.data_id))[at : at + length] as data:
                         self._arena[arena_offset : arena_offset + len(data)] = data
-                        at += len(data)
-                return drive_ops.ByteCount(at - op.offset), False
+                        done += len(data)
+                        if len(data) < length:
+                            break
+                return drive_ops.ByteCount(done), False
             case drive_ops.ShardCheck():
                 return self._check(op), False
             case drive_ops.IdentityRead():

@@ -421,14 +421,14 @@ class StageDrop(msgspec.Struct, array_like=True, frozen=True, tag=23):
 class ShardRead(msgspec.Struct, array_like=True, frozen=True, tag=24):
     """Reads `length` bytes at `offset` of a shard file into the arena. Returns the total as ByteCount.
 
-    `more` lists (length, arena offset) for the bytes that follow in the file.
+    `more` lists (offset, length, arena offset) of further extents. The read stops at the first incomplete one.
     """
 
     data_id: bytes
     offset: int
     length: int
     arena_offset: int
-    more: tuple[tuple[int, int], ...] = ()
+    more: tuple[tuple[int, int, int], ...] = ()
 
 
 class ShardCheck(msgspec.Struct, array_like=True, frozen=True, tag=25):

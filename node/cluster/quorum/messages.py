@@ -104,6 +104,8 @@ class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
     drives: tuple[bytes, ...]
     bulk: bool = False  # a hint to use large reads
     piece_bytes: int = 0  # no node of 0.3.0 has shards for which this is not 0
+    # For a single stripe: by drive, the bytes [start, end) of its block whose pieces to send. Empty: all of them.
+    spans: tuple[tuple[int, int], ...] = ()
 
 
 _encoder = msgspec.msgpack.Encoder()

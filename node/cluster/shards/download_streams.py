@@ -1,7 +1,8 @@
 """Streams shard data from local and remote drives for reads, and serves the shard reads of other nodes.
 
 A download message carries frames of one stripe: stripe (u32), index of the first shard in request order (u8), count
-(u8), mask of the shards that could be read (u16), then those frames.
+(u8), mask of the shards that could be read (u16), then those frames. A read of one stripe may ask for a span of
+each frame instead (node.cluster.shards.spans).
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, S
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import accumulate
 
-from erasure.stripe import StripeLayout
+from erasure.stripe import PieceSpan, StripeLayout
 from node.base.errors import HoldfastError, TargetFailed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -23,13 +25,13 @@ from node.base.limits import (
     STRIPE_BATCH,
     TRANSFER_LIMIT_S,
 )
-from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum import messages
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.latency_tracker import RequestKind
 from node.cluster.shards.active_reads import ActiveReads
 from node.cluster.shards.buffers import wait_for_buffer
+from node.cluster.shards.spans import read_spans, span_bytes
 from node.cluster.shards.stripes import stripes_per_batch
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 from node.runtime.interfaces import Clock
@@ -51,6 +53,7 @@ class StripeFrames:
     frames: list[bytes | memoryview | None]
     slab: Slab | None = None
     shards: tuple[int, ...] = ()
+    bounds: Sequence[int] = ()  # in the slab: the start of each frame, and the end of the last
 
     def release_all_but_shard(self, shard: int) -> int:
         """Releases all frames except that of `shard`, if present. Returns the bytes still held."""
@@ -60,8 +63,7 @@ class StripeFrames:
             return 0
         index = self.shards.index(shard)
         if self.slab is not None:
-            size = len(self.slab.view) // len(frames)
-            return self.slab.free_pages_outside(index * size, (index + 1) * size)
+            return self.slab.free_pages_outside(self.bounds[index], self.bounds[index + 1])
         frame = frames[index]
         if isinstance(frame, memoryview):  # a view that keeps its whole message alive
             return memoryview(frame.obj).nbytes
@@ -86,6 +88,7 @@ class LocalShardReader:
     share: SlabQuota = SlabQuota.CLIENT
     lead: int = 0
     bulk: bool = False  # no client is waiting, so reads are as large as memory allows
+    spans: Sequence[PieceSpan] = ()  # by drive, to read less than the whole of a single stripe
 
     async def read_stripes(
         self, first: int, last: int, *, ahead: bool = False
@@ -123,8 +126,9 @@ class LocalShardReader:
 
     async def _read_batch(self, stripes: range) -> list[StripeFrames]:
         """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
-        sizes = list(map(self.layout.frame_bytes, stripes))
-        wanted = [self.lead + size * len(self.drives) for size in sizes]
+        spans = [self._spans_of(stripe) for stripe in stripes]
+        bounds = [list(accumulate(map(span_bytes, own), initial=self.lead)) for own in spans]
+        wanted = [own[-1] for own in bounds]
         slabs = [
             await wait_for_buffer(
                 self.arena, self.dispatcher.backpressure, wanted[0], self.share, BUFFER_WAIT_S
@@ -135,33 +139,30 @@ class LocalShardReader:
         ):
             slabs.append(slab)
         read = [
-            StripeFrames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)
+            StripeFrames(stripe, [], slab, bounds=own)
+            for stripe, slab, own in zip(stripes, slabs, bounds, strict=False)
         ]
-        offset, calls = self.layout.frame_offset(stripes.start), []
-        for index, drive in enumerate(self.drives):
-            run, *more = [
-                (size, slab.offset + self.lead + index * size)
-                for size, slab in zip(sizes, slabs, strict=False)
-            ]
-            op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
-            calls.append((drive, drive_ops.encode(op)))
+        reads = [
+            (drive, span, slab, at)
+            for slab, own, starts in zip(slabs, spans, bounds, strict=False)
+            for drive, span, at in zip(self.drives, own, starts, strict=False)
+        ]
+        deadline = self.clock.monotonic() + MAX_CALL_S
         try:
-            answers = await self.dispatcher.submit_to_drives(
-                calls,
-                tuple,
-                operation="ShardRead",
-                deadline=self.clock.monotonic() + MAX_CALL_S,
-                slabs=slabs,
-            )
+            found = await read_spans(self.dispatcher, self.data_id, reads, slabs, deadline)
         except BaseException:
             _release_frames(read)
             raise
-        for index, reply in enumerate(map(drive_ops.decode_reply, answers)):
-            left = reply.count if isinstance(reply, drive_ops.ByteCount) else 0
-            for frames, size, slab in zip(read, sizes, slabs, strict=False):
-                left, at = left - size, self.lead + index * size
-                frames.frames.append(slab.view[at : at + size] if left >= 0 else None)
+        count = len(self.drives)
+        for index, frames in enumerate(read):
+            frames.frames += found[index * count : (index + 1) * count]
         return read
+
+    def _spans_of(self, stripe: int) -> Sequence[PieceSpan]:
+        if self.spans:
+            return self.spans
+        whole = self.layout.piece_span(stripe, 0, self.layout.block_bytes(stripe))
+        return [whole] * len(self.drives)
 
 
 async def serve_download(
@@ -171,6 +172,8 @@ async def serve_download(
     request = messages.decode_shard_read(header)
     layout = StripeLayout(request.size, request.k, request.stripe_bytes, request.piece_bytes)
     data_id, drives = request.data_id, request.drives
+    if request.spans and (len(request.spans), request.last) != (len(drives), request.first + 1):
+        raise TargetFailed("a shard read with spans needs one for each drive, and a single stripe")
     shards = LocalShardReader(
         dispatcher,
         arena,
@@ -181,29 +184,27 @@ async def serve_download(
         SlabQuota.PEER,
         _MESSAGE.size,
         request.bulk,
+        [layout.piece_span(request.first, start, end) for start, end in request.spans],
     )
     async with aclosing(shards.read_stripes(request.first, request.last, ahead=True)) as stripes:
         async for frames in stripes:
             try:
-                size = layout.frame_bytes(frames.stripe)
-                group = max(1, PEER_FRAME_BYTES // size)
+                group = max(1, PEER_FRAME_BYTES // layout.frame_bytes(frames.stripe))
                 for first in range(0, len(frames.frames), group):
-                    yield _build_download_message(frames, first, group, size)
+                    yield _build_download_message(frames, first, group)
             finally:
                 frames.release()
 
 
-def _build_download_message(
-    read: StripeFrames, first: int, max_frames: int, size: int
-) -> bytes | memoryview:
-    """Builds a message of up to `max_frames` frames of `size` bytes. The frames before `first` were already sent."""
+def _build_download_message(read: StripeFrames, first: int, max_frames: int) -> bytes | memoryview:
+    """Builds a message of up to `max_frames` frames. The frames before `first` were already sent."""
     frames = read.frames[first : first + max_frames]
     there = {index: data for index, data in enumerate(frames) if data is not None}
     head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
     if len(there) < len(frames) or read.slab is None:
         return b"".join([head, *there.values()])
     # Avoid a copy: the header goes in front of the frames, over the end of the data already sent.
-    message = read.slab.view[first * size : len(head) + (first + len(frames)) * size]
+    message = read.slab.view[read.bounds[first] - len(head) : read.bounds[first + len(frames)]]
     message[: len(head)] = head
     return message
 
@@ -304,15 +305,24 @@ class ShardStreamFactory:
         last: int,
         *,
         bulk: bool = False,
+        spans: Sequence[PieceSpan] = (),
     ) -> ShardStream:
+        """With `spans`, one for each drive, the stream has a single stripe and only these pieces of it."""
         stream = ShardStream(node, shards, first, last)
         if node == self.cluster.me:
             local = LocalShardReader(
-                self.drives, self.arena, self.cluster.clock, data_id, drives, layout, bulk=bulk
+                self.drives,
+                self.arena,
+                self.cluster.clock,
+                data_id,
+                drives,
+                layout,
+                bulk=bulk,
+                spans=spans,
             )
             frames = local.read_stripes(first, last)
         else:
-            frames = self._read_from_peer(node, data_id, drives, layout, first, last, bulk)
+            frames = self._read_from_peer(node, data_id, drives, layout, first, last, bulk, spans)
         record_latency = partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
         # The wait for a large read would make the node look slow to clients' reads.
         stream.start(frames, (lambda _seconds: None) if bulk else record_latency)
@@ -327,6 +337,7 @@ class ShardStreamFactory:
         first: int,
         last: int,
         bulk: bool,
+        spans: Sequence[PieceSpan],
     ) -> AsyncGenerator[StripeFrames, None]:
         request = messages.ShardReadHeader(
             data_id,
@@ -338,6 +349,8 @@ class ShardStreamFactory:
             tuple(drives),
             bulk,
             layout.piece_bytes,
+            # A node of 0.3.0 ignores them. It has only format 1, where each is the whole frame.
+            tuple([(span.start, span.start + span.payload_bytes) for span in spans]),
         )
         header = messages.encode(request)
         deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S
@@ -350,9 +363,10 @@ class ShardStreamFactory:
                 if stripe != expected or start + count > len(drives):
                     raise TargetFailed(f"{node} sent frames out of order")
                 view, position = memoryview(message), _MESSAGE.size
-                size = layout.frame_bytes(stripe)
+                whole = layout.frame_bytes(stripe)
                 for index in range(count):
                     if mask >> index & 1:
+                        size = span_bytes(spans[start + index]) if spans else whole
                         frames[start + index] = view[position : position + size]
                         position += size
                 if start + count == len(drives):

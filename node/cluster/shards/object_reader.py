@@ -1,41 +1,46 @@
 """Reads an object, or a byte range of it, from its shards for a GET or a copy, using little memory for slow clients.
 
 Reading whole stripes ahead from k shards (node.cluster.shards.stripe_reader) is fast, but borrows several stripes of
-memory from the client's credit. Without that memory the object is read row by row. A row is one block of one shard, the
-smallest unit that can be verified, so a slow client holds one row.
+memory from the client's credit. Without that memory the object is read row by row. A row is one block of one shard, so
+a slow client holds at most one block.
 
     to row by row   when the client takes SLOW_ROW_S over a row, or other requests need the memory
     to read-ahead   when the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and memory is free
 
-A range no longer than a row is never read ahead. An unavailable row is reconstructed from k other shards.
-A single node first tries to read a short range at once (node.cluster.shards.local_reads).
+Of a stripe that the range covers only in part, just the needed pieces are read (node.cluster.shards.block_reader),
+unless the whole stripe is cheaper. A range no longer than a block is never read in whole stripes. A short range on this
+node's drives is first tried without streams (node.cluster.shards.local_reads).
 """
 
 from __future__ import annotations
 
 import asyncio
 import mmap
-from collections.abc import AsyncIterator, Callable
-from functools import partial
+from collections.abc import AsyncIterator, Callable, Sequence
 
-from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
-from node.base.errors import HoldfastError, QuorumLost
-from node.base.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
+from node.base.errors import QuorumLost
+from node.base.limits import (
+    MAX_SHARD_READER_LAG_S,
+    MIB,
+    SHARD_READER_LAG_S,
+    SLOW_ROW_S,
+    SMALL_BODY_BYTES,
+)
 from node.base.model.objects import MemoryCredit
 from node.base.protocol.parts import PartSlice, split_range_by_part
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
+from node.cluster.shards.block_reader import BlockReader
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
-from node.cluster.shards.local_reads import MAX_LOCAL_READ_BYTES, LateRows, read_local_range
+from node.cluster.shards.local_reads import MAX_LOCAL_READ_BYTES, read_local_range
 from node.cluster.shards.lost_files import find_lost_files
+from node.cluster.shards.spans import BlockRange, span_bytes, split_range_by_block
 from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, check_recoverable
-from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 
 DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
 QUICK_BYTES = 4 * MIB  # a slow client must take this much
 QUICK_BYTES_PER_S = 4 * MIB  # at this rate to get read-ahead again
-_SKIP_FAILED_STRIPES = 8  # a shard that failed is skipped for this many stripes
 
 
 class _UnlimitedMemory:
@@ -87,62 +92,63 @@ class ShardedObjectReader:
         self.end = end
         self._sources = sources
         self._found = found
-        self._read_repair = read_repair
+        self._slices = split_range_by_part(self.record, start, end)
+        self._blocks = BlockReader(sources, found, read_repair)
         self._credit: MemoryCredit = _UnlimitedMemory()
+        self._has_loan = False  # for `_ahead`, or for rows that were read together
         self._ahead: StripeReader | None = None
-        self._rows: dict[int, memoryview] = {}  # of the stripe that was read ahead
+        self._ahead_last = 0  # the stripe before which it ends
+        self._rows: dict[int, memoryview] = {}  # the wanted bytes of the current stripe
         self._held: list[StripeFrames] = []
         self._row: int | None = None  # the row that the client is consuming
-        self._corrupt_slots: set[int] = set()  # in the stripe that could not be read
         self._recalled = False
         self._speed = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
         self._end: Callable[[], None] = lambda: None  # unregisters the read once it has begun
-        self._failed_rows: dict[int, int] = {}  # by failed row: the stripe at which to retry
-
-    @property
-    def min_memory_bytes(self) -> int:
-        slices = split_range_by_part(self.record, self.start, self.end)
-        largest = max((min(s.part.size, s.part.stripe_bytes) for s in slices), default=0)
-        return -(-largest // self.record.k)
+        self.min_memory_bytes = max(
+            [_held_bytes(each, self.record.k) for each in self._slices], default=0
+        )
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         """Yields the data. Read-only views may be kept; writable ones point into shared buffers and must be copied."""
         self._credit = credit or self._credit
-        clock = self._sources.cluster.clock
-        slices = split_range_by_part(self.record, self.start, self.end)
-        data_ids = [part_slice.part.data_id for part_slice in slices]
-        self._end = self._sources.active_reads.register_read(self._found.view, data_ids)
-        is_local = self._found.view.is_local and self.end - self.start <= MAX_LOCAL_READ_BYTES
+        clock, view = self._sources.cluster.clock, self._found.view
+        data_ids = [part_slice.part.data_id for part_slice in self._slices]
+        self._end = self._sources.active_reads.register_read(view, data_ids)
+        is_local = view.is_local and self.end - self.start <= MAX_LOCAL_READ_BYTES
         try:
-            for part_slice in slices:
-                if is_local and (chunks := await self._read_at_once(part_slice)):
-                    for chunk in chunks:
-                        yield chunk
-                    self._release_frames()
-                    continue
-                layout = part_slice.part.layout(self.record.k)
-                for stripe in layout.stripes_in_range(part_slice.start, part_slice.end):
-                    rows = layout.row_slices_in_range(stripe, part_slice.start, part_slice.end)
-                    await self._read_stripe(part_slice, layout, stripe, [row for row, _, _ in rows])
-                    for row, first, past in rows:
-                        payload = self._rows.get(row)
-                        if payload is None:
+            for part_slice in self._slices:
+                part, start, end = part_slice.part, part_slice.start, part_slice.end
+                layout = part.layout(self.record.k)
+                stripes = layout.stripes_in_range(start, end)
+                is_short = end - start <= layout.full_block_bytes
+                if is_local or is_short:
+                    blocks = split_range_by_block(layout, stripes, start, end)
+                    if chunks := await self._read_at_once(part, blocks, end - start):
+                        for chunk in chunks:
+                            yield chunk
+                        self._release_frames()
+                        continue
+                for stripe in stripes:
+                    blocks = split_range_by_block(layout, (stripe,), start, end)
+                    await self._read_ahead(part_slice, layout, blocks, is_short=is_short)
+                    for block in blocks:
+                        data: bytes | memoryview | None = self._rows.get(block.row)
+                        if data is None:
                             async with self._sources.row_reads:
-                                payload = await self._read_or_reconstruct_block(
-                                    part_slice.part, layout, stripe, row
-                                )
-                        given = clock.monotonic()
-                        self._on_client_block_start(row, watched=credit is not None)
-                        yield payload[first:past]
-                        del payload  # the next row needs its memory
-                        self._speed.record_transfer(past - first, clock.monotonic() - given)
+                                data = await self._read_row(part, block, is_short=is_short)
+                        given, size = clock.monotonic(), len(data)
+                        self._on_client_block_start(block.row, watched=credit is not None)
+                        yield data
+                        del data  # the next row needs its memory
+                        self._speed.record_transfer(size, clock.monotonic() - given)
                         self._on_client_block_done()
                     self._release_frames()
-                self._stop_read_ahead()
+                    if self._ahead is None or stripe + 1 == self._ahead_last:
+                        self._stop_read_ahead()
         except QuorumLost:
             lost = await find_lost_files(self._sources.cluster, self._found, part_slice.part)
-            check_recoverable(self.record, len(lost | self._corrupt_slots))
+            check_recoverable(self.record, len(lost | self._blocks.corrupt_slots))
             raise
         finally:
             await self.close()
@@ -150,71 +156,78 @@ class ShardedObjectReader:
     async def close(self) -> None:
         """Releases all buffers, even while `chunks` is suspended because its consumer stopped early."""
         self._end()
-        self._on_client_block_done()
-        self._release_frames()
         self._stop_read_ahead()
+        self._on_client_block_done()
 
-    async def _read_at_once(self, wanted: PartSlice) -> list[memoryview]:
+    async def _read_at_once(
+        self, part: Part, blocks: list[BlockRange], size: int
+    ) -> Sequence[bytes | memoryview]:
         """Returns the chunks of a short range on local drives, or none if that fails."""
-        part = wanted.part
         try:
-            read = await read_local_range(
-                self._sources, self._found, part, wanted.start, wanted.end
-            )
-        except LateRows as late:
-            for row, slot in late.slots_by_row.items():
-                self._read_repair(slot, "late")
-                self._failed_rows[row] = wanted.start // part.stripe_bytes + _SKIP_FAILED_STRIPES
-            return []
+            read = await read_local_range(self._sources, self._found, part, blocks)
+        except TimeoutError:
+            self._blocks.mark_failed(blocks, "late")
+            return ()
         if read is None:
-            return []
+            return ()
+        if size <= SMALL_BODY_BYTES:  # as bytes it leaves in one write with the headers
+            data = b"".join(read.chunks)
+            read.slab.release()
+            return (data,)
         self._held = [StripeFrames(0, [], read.slab)]
         return read.chunks
 
-    # ---- whole stripes, read ahead -------------------------------------------------------------------
-    async def _read_stripe(
-        self, part_slice: PartSlice, layout: StripeLayout, stripe: int, rows: list[int]
+    # ---- with borrowed memory ------------------------------------------------------------------------
+    async def _read_ahead(
+        self,
+        part_slice: PartSlice,
+        layout: StripeLayout,
+        blocks: list[BlockRange],
+        *,
+        is_short: bool,
     ) -> None:
-        """Reads all rows of a stripe, if memory allows."""
+        """Reads these blocks of one stripe together, if the client is fast and memory allows."""
         if self._ahead is None:
-            wanted = layout.stripes_in_range(part_slice.start, part_slice.end)
-            short = part_slice.end - part_slice.start <= layout.full_block_bytes
-            if short or not self._speed.is_fast():
+            if (is_short and len(blocks) == 1) or not self._speed.is_fast():
                 return
-            count = min(wanted.stop - stripe, DOWNLOAD_STRIPES)
-            if not self._credit.borrow(count * layout.stripe_bytes(stripe), self._reclaim_memory):
+            stripe = blocks[0].stripe
+            if is_short or self._is_read_in_blocks(part_slice, layout, stripe):
+                if not self._borrow(sum([span_bytes(block.span) for block in blocks])):
+                    return
+                self._rows, self._held = await self._blocks.read(
+                    part_slice.part, blocks, SHARD_READER_LAG_S
+                )
+                if is_short or len(self._rows) == len(blocks):
+                    return
+                # Reconstructing several rows one by one would read the stripe several times.
+                self._release_frames()
+                self._stop_read_ahead()
+            last = layout.stripes_in_range(part_slice.start, part_slice.end).stop
+            if last > stripe + 1 and self._is_read_in_blocks(part_slice, layout, last - 1):
+                last -= 1
+            if not self._borrow(min(last - stripe, DOWNLOAD_STRIPES) * layout.stripe_bytes(stripe)):
                 return
-            self._ahead = self._open_stripe_reader(part_slice.part, stripe, wanted.stop)
-        self._rows, self._held = await self._read_next_stripe(self._ahead, rows)
+            self._ahead = self._blocks.open_stripes(part_slice.part, stripe, last)
+            self._ahead_last = last
+        rows, self._held = await self._blocks.next_stripe(self._ahead, [b.row for b in blocks])
+        self._rows = {block.row: rows[block.row][block.in_block] for block in blocks}
 
-    async def _read_next_stripe(
-        self, reader: StripeReader, rows: list[int]
-    ) -> tuple[dict[int, memoryview], list[StripeFrames]]:
-        try:
-            return await reader.next_stripe(rows)
-        except QuorumLost:
-            self._corrupt_slots = reader.corrupt_slots
-            raise
+    def _is_read_in_blocks(self, wanted: PartSlice, layout: StripeLayout, stripe: int) -> bool:
+        origin = layout.stripe_start(stripe)
+        if wanted.start <= origin and origin + layout.stripe_bytes(stripe) <= wanted.end:
+            return False
+        blocks = split_range_by_block(layout, (stripe,), wanted.start, wanted.end)
+        return self._blocks.is_cheaper_than_stripe(layout, blocks)
 
-    def _open_stripe_reader(self, part: Part, first: int, last: int) -> StripeReader:
-        found = self._found
-        return StripeReader(
-            self._sources,
-            found.view,
-            self.record,
-            part,
-            found.holders,
-            first,
-            last,
-            self._read_repair,
-            doubted=self._failed_rows,
-        )
+    def _borrow(self, nbytes: int) -> bool:
+        self._has_loan = self._credit.borrow(nbytes, self._reclaim_memory)
+        return self._has_loan
 
     def _on_client_block_start(self, row: int, *, watched: bool) -> None:
         self._row = row
         if self._recalled:
             self._reclaim_memory()
-        elif watched and self._ahead is not None:
+        elif watched and self._has_loan:
             loop = asyncio.get_running_loop()
             self._timer = loop.call_later(SLOW_ROW_S, self._on_slow_client)
 
@@ -223,7 +236,7 @@ class ShardedObjectReader:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._ahead is None:
+        if not self._has_loan:
             self._release_frames()
             self._credit.shrink_loan_to(0)
 
@@ -233,14 +246,13 @@ class ShardedObjectReader:
 
     def _reclaim_memory(self) -> None:
         """Releases all memory except the client's current row, now or as soon as the client has one."""
-        if self._ahead is None:
+        if not self._has_loan:
             return
         row = self._row
         self._recalled = row is None
         if row is None:
             return
-        self._ahead.close()
-        self._ahead = None
+        self._close_stripe_reader()
         self._rows = {}
         self._credit.shrink_loan_to(
             sum([frames.release_all_but_shard(row) for frames in self._held])
@@ -248,10 +260,14 @@ class ShardedObjectReader:
 
     def _stop_read_ahead(self) -> None:
         self._recalled = False
+        self._close_stripe_reader()
+        self._credit.shrink_loan_to(0)
+
+    def _close_stripe_reader(self) -> None:
+        self._has_loan = False
         if self._ahead is not None:
             self._ahead.close()
             self._ahead = None
-        self._credit.shrink_loan_to(0)
 
     def _release_frames(self) -> None:
         held, self._held, self._rows = self._held, [], {}
@@ -259,78 +275,43 @@ class ShardedObjectReader:
             frames.release()
 
     # ---- row by row -----------------------------------------------------------------------------------
-    async def _read_or_reconstruct_block(
-        self, part: Part, layout: StripeLayout, stripe: int, row: int
-    ) -> memoryview:
+    async def _read_row(
+        self, part: Part, block: BlockRange, *, is_short: bool
+    ) -> bytes | memoryview:
         """Reads one row into private memory, because a slow client holds it for a long time."""
-        if self._failed_rows.get(row, 0) <= stripe:
-            payload = await self._read_block_from_shard(part, layout, stripe, row)
-            if payload is not None:
-                self._failed_rows.pop(row, None)
-                return payload
-            self._failed_rows[row] = stripe + _SKIP_FAILED_STRIPES
-        async with self._sources.rebuilding:
-            reader = self._open_stripe_reader(part, stripe, stripe + 1)
-            try:
-                rows, held = await self._read_next_stripe(reader, [row])
-                try:
-                    return _copy_to_mmap(rows[row])
-                finally:
-                    for frames in held:
-                        frames.release()
-            finally:
-                reader.close()
-
-    async def _read_block_from_shard(
-        self, part: Part, layout: StripeLayout, stripe: int, row: int
-    ) -> memoryview | None:
-        """Reads a row from the one shard that stores it. Returns None if that fails."""
-        view, cluster = self._found.view, self._sources.cluster
-        slot = next(s for s in range(view.n) if view.shard_at(s, self.record.rotation) == row)
-        node = view.node_of[slot]
-        is_online = any(slot in member.slots for member in cluster.online_members(view))
-        lacks_it = slot in self._found.responses and slot not in self._found.holders
-        if lacks_it or not is_online or slot in cluster.slots_avoided_for_reads(view):
-            return None
-        stream = self._sources.open_stream(
-            node, [view.slot_ids[slot]], (row,), part.data_id, layout, stripe, stripe + 1
-        )
         # Reconstructing a late row reads k shards. Spare a busy machine that work if the client is slow anyway.
         timeout_s = SHARD_READER_LAG_S if self._speed.is_fast() else MAX_SHARD_READER_LAG_S
-        extended_s = partial(cluster.backpressure.extend, timeout_s)
+        rows, held = await self._blocks.read(part, [block], timeout_s)
+        if rows and is_short and held[0].slab is None and len(rows[block.row]) > SMALL_BODY_BYTES:
+            return rows[block.row]  # in a peer's message, which contains only its pieces
+        if not rows:
+            for frames in held:
+                frames.release()
+            async with self._sources.rebuilding:
+                rows, held = await self._blocks.reconstruct(part, block)
         try:
-            frames = await stream.next_stripe(partial(ExtensibleTimeout, timeout_s, extended_s))
-        except TimeoutError:
-            self._read_repair(slot, "late")
-            return None
-        except HoldfastError:
-            self._read_repair(slot, "failed")
-            return None
+            return _copy_out(rows[block.row])
         finally:
-            stream.close()
-        try:
-            frame = frames.frames[0]
-            intact = (
-                {}
-                if frame is None
-                else verify_frames(
-                    {row: frame}, data_id=part.data_id, block=stripe, piece_bytes=part.piece_bytes
-                )
-            )
-            if row not in intact:
-                self._read_repair(slot, "missing" if frame is None else "rotten")
-                return None
-            return _copy_to_mmap(intact[row])
-        finally:
-            frames.release()
+            for frames in held:
+                frames.release()
 
 
-def _copy_to_mmap(payload: memoryview) -> memoryview:
-    """Copies into an anonymous mapping, which returns to the OS when freed and does not fragment the heap."""
-    if not payload:
-        return payload
-    copy = memoryview(mmap.mmap(-1, len(payload)))
-    copy[:] = payload
+def _held_bytes(wanted: PartSlice, k: int) -> int:
+    """Returns the memory that one row of the slice takes: a block, or less of it if it has pieces."""
+    part, size = wanted.part, wanted.end - wanted.start
+    block = -(-min(part.size, part.stripe_bytes) // k)
+    if not part.piece_bytes:
+        return block
+    # So few bytes are copied out of their pieces.
+    return min(block, size if size <= SMALL_BODY_BYTES else size + 2 * part.piece_bytes)
+
+
+def _copy_out(data: memoryview) -> bytes | memoryview:
+    """Copies large data into an anonymous mapping, which returns to the OS and does not fragment the heap."""
+    if len(data) <= SMALL_BODY_BYTES:
+        return bytes(data)
+    copy = memoryview(mmap.mmap(-1, len(data)))
+    copy[:] = data
     return copy
 
 

@@ -14,12 +14,14 @@ from collections.abc import Callable, Container, Iterable
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from erasure.plan import ReadPlan, ShardSource, pick_replacements, plan_read
+from erasure.stripe import PieceSpan
 from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.base.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S, STALL_TIMEOUT_S
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.cluster import SetView
 from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStream, ShardStreamFactory, StripeFrames
+from node.cluster.shards.spans import verify_span
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 
 # Retries of unresponsive shards per stripe when no others are left. More would exceed OPEN_TIMEOUT_S.
@@ -59,12 +61,15 @@ class StripeReader:
         exclude: Iterable[int] = (),
         doubted: Container[int] = (),
         bulk: bool = False,
+        span: PieceSpan | None = None,
     ) -> None:
         """`holders` are the slots known to have the version, which are tried first. `doubted` shards are tried last.
 
         `bulk` means that no client is waiting: the drives get larger reads, and more time for them.
+        `span` limits a read of one stripe, and the payloads that it returns, to these pieces of each block.
         """
         self._bulk = bulk
+        self._span = span
         self._sources = sources
         self._view = view
         self._record = record
@@ -126,6 +131,7 @@ class StripeReader:
                 self._stripe,
                 self._last,
                 bulk=self._bulk,
+                spans=[self._span] * len(shards) if self._span else (),
             )
             self._streams.append(stream)
 
@@ -216,12 +222,17 @@ class StripeReader:
             for shard, data in zip(stream.shards, frames.frames, strict=True)
             if data is not None and shard not in self._bad
         }
-        intact = verify_frames(
-            received,
-            data_id=self._part.data_id,
-            block=frames.stripe,
-            piece_bytes=self._part.piece_bytes,
-        )
+        part, stripe, span = self._part, frames.stripe, self._span
+        if span is None:
+            intact = verify_frames(
+                received, data_id=part.data_id, block=stripe, piece_bytes=part.piece_bytes
+            )
+        else:
+            intact = {
+                shard: payload
+                for shard, data in received.items()
+                if (payload := verify_span(data, span, part, shard, stripe)) is not None
+            }
         intact_blocks |= intact
         missing = [s for s in stream.shards if s not in received and s not in self._bad]
         corrupt = [s for s in received if s not in intact]

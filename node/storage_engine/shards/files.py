@@ -32,7 +32,7 @@ from node.storage_engine.shards.direct_io import DirectFile
 from node.storage_engine.shards.link import LINK_BYTES, link_file
 from node.storage_engine.shards.verify import verify_all_blocks, verify_block_range
 from node.storage_engine.shards.writeback import start_writeback
-from node.storage_engine.vectored_io import read_all, write_all
+from node.storage_engine.vectored_io import read_extents, write_all
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 
 INLINE_IO_MAX_S = 0.002  # I/O that averages less than this runs on the serving thread
@@ -523,13 +523,15 @@ class ShardFiles:
                 os.close(descriptor)
 
     def _read_range(self, op: drive_ops.ShardRead) -> drive_ops.Reply:
-        runs = ((op.length, op.arena_offset), *op.more)
-        views = [self._shared_memory_view(arena_offset, length) for length, arena_offset in runs]
+        extents = [
+            (offset, self._shared_memory_view(arena_offset, length))
+            for offset, length, arena_offset in ((op.offset, op.length, op.arena_offset), *op.more)
+        ]
         began = time.monotonic()
         try:
             descriptor = os.open(self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
-                done = read_all(descriptor, views, op.offset)
+                done = read_extents(descriptor, extents)
             finally:
                 os.close(descriptor)
         except OSError as error:
