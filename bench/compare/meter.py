@@ -99,7 +99,6 @@ class Meter:
         self._client = Client(cluster.addresses, cluster.credentials)
         self._realistic = RealisticClient(cluster)
         self._warm: set[object] = set()
-        self._started_at = time.monotonic()
         if not self._wait_until_below(STARTED_CORES):
             raise ClusterFailed("the new cluster stays busy without requests")
         self._idle = self._observe(idle_s)
@@ -109,9 +108,9 @@ class Meter:
         self._realistic.close()
 
     def measure(self, case: Case, seconds: float) -> Figures:
-        """Raises ClusterFailed. RESTING must precede all cases that send requests."""
+        """Raises ClusterFailed."""
         if case in (IDLE, RESTING):
-            return self._measure_idle(case)
+            return self._measure_idle()
         with self._cluster.network.enter(CLIENT):
             try:
                 self._prepare(case)
@@ -125,9 +124,7 @@ class Meter:
                 raise ClusterFailed(f"{type(error).__name__}: {error}") from error
         return figures
 
-    def _measure_idle(self, case: Case) -> Figures:
-        if case == RESTING:
-            time.sleep(max(0.0, self._started_at + RESTING_AFTER_S - time.monotonic()))
+    def _measure_idle(self) -> Figures:
         # Side by side, the same cluster is measured in every round.
         usage = self._observe(IDLE_S) if self._bursts else self._idle
         return {"idle_percent": 100 * usage.cores, "errors": 0}

@@ -21,7 +21,7 @@ from pathlib import Path
 from bench.cluster import ClusterFailed
 from bench.compare.cases import IDLE, LARGE, RESTING, Case
 from bench.compare.cluster import FOUR_NODES, Layout, System, start_cluster
-from bench.compare.meter import BRIEF_IDLE_S, Meter
+from bench.compare.meter import BRIEF_IDLE_S, RESTING_AFTER_S, Meter
 from bench.compare.systems import HOLDFAST, RELEASE
 from bench.rounds import Figures, rotate
 
@@ -116,13 +116,16 @@ class Runner:
     def run_side_by_side(self, results: Results, plan: Plan, rounds: int | None = None) -> None:
         """Runs all systems at once, and lets them take turns with short bursts of each case."""
         cases = list(dict.fromkeys(case for _, own in plan for case in own))
-        cases.sort(key=lambda case: case not in (IDLE, RESTING))
+        cases.sort(key=lambda case: case not in (IDLE, RESTING))  # before any request
         for tls in (False, True):
             chosen = [case for case in cases if case.tls == tls]
             systems = [system for system, own in plan if set(own) & set(chosen)]
             with contextlib.ExitStack() as cleanup:
                 meters = self._start_together(systems, tls, cleanup)
+                resting_at = time.monotonic() + RESTING_AFTER_S
                 for case in chosen:
+                    if case == RESTING:
+                        time.sleep(max(0.0, resting_at - time.monotonic()))
                     names = [system.name for system, own in plan if case in own]
                     own_meters = {name: meters.get(name) for name in names}
                     self._run_bursts(results, own_meters, case, rounds)
