@@ -132,7 +132,7 @@ class ProcessCore:
             clock=self.clock,
             observer=self.metrics.guard,
             incarnations=incarnations,
-            is_idle=lambda: guard.pacer.is_idle,
+            pacer=guard.pacer,
         )
         peers.set_timeout_extension_source(lambda: membership.timeout_extension_s)
         guard.set_breaker_open_veto(
@@ -149,6 +149,7 @@ class ProcessCore:
             rng=self.rng,
             set_request_id=request_id.set,
             on_life=membership.record_peer_activity,
+            pacer=guard.pacer,
         )
         membership.add_peer_status_listener(self._close_sessions_of_lost_peer)
         return peers, membership, inbound

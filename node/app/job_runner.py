@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from node.base.errors import HoldfastError, Unavailable
+from node.base.limits import IDLE_TICK_S
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import RetryPolicy
 from node.runtime.interfaces import Clock, Rng
@@ -25,11 +26,17 @@ BUG_FORGOTTEN_AFTER_S = 900.0
 
 @dataclass(frozen=True, slots=True)
 class PeriodicJob:
-    """The code of a name in SCHEDULES. `work` takes a deadline. A run is skipped while `is_due` returns False."""
+    """The code of a name in SCHEDULES. `work` takes a deadline. A run is skipped while `is_due` returns False.
+
+    While `keeps_pace` returns True, the job keeps its interval on an idle node too. Otherwise it waits for
+    `idle_tick_s` there.
+    """
 
     name: str
     work: Callable[[float], Awaitable[object]]
     is_due: Callable[[], bool] = lambda: True
+    keeps_pace: Callable[[], bool] = lambda: False
+    idle_tick_s: float = IDLE_TICK_S
 
 
 @dataclass(slots=True)
@@ -122,4 +129,8 @@ class JobRunner:
                 self.failures.record_success(job.name)
             # Jitter keeps the nodes from doing the same thing at the same moment.
             interval_s = SCHEDULES[job.name].interval_s * self._rng.uniform(0.8, 1.2)
-            await self._guard.pacer.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))
+            delay_s = align_delay_to_tick(self._clock.monotonic(), interval_s)
+            if job.keeps_pace():
+                await self._clock.sleep(delay_s)
+            else:
+                await self._guard.pacer.sleep(delay_s, job.idle_tick_s)

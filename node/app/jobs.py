@@ -14,6 +14,7 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.set_metrics import SetMetricsUpdater
 from node.app.status.sets import may_have_unreadable_keys
+from node.base.limits import DRIVE_STATE_CHECK_S
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
@@ -121,7 +122,24 @@ def build_main_process_jobs(
 
     set_metrics = SetMetricsUpdater(core, maintenance, exchange)
 
+    def has_peers() -> bool:
+        return core.guard.pacer.has_peers
+
+    def has_unfinished_work() -> bool:
+        cluster, link = engine.cluster, engine.identity.standby_link.get_cached()
+        return (
+            cluster.is_rebalancing
+            or maintenance.layout.is_due()
+            or bool(link and link.peer_id)
+            or maintenance.repairs.status.queue > 0
+            or maintenance.resolver.status.undecided > 0
+            or any(len(cluster.voting_slots(view)) < view.n for view in cluster.views)
+            or any(not run.blocked for run in engine.scheduler.build_reports())
+        )
+
     async def gauges() -> None:
+        if has_peers() and has_unfinished_work():
+            core.guard.pacer.wake()
         maintenance.publish_heartbeat_values()
         update_drive_metrics(core)
         set_metrics.update()
@@ -132,8 +150,15 @@ def build_main_process_jobs(
     return (
         # cluster
         make_periodic_job("rollback-check", rollback_check.run_once, rollback_check.is_due),
-        make_periodic_job("gauges", gauges),
-        PeriodicJob("status-reports", exchange.poll_peers, exchange.is_poll_due),
+        # Alerts and the history of metrics keep their intervals.
+        PeriodicJob("gauges", lambda _: gauges(), idle_tick_s=DRIVE_STATE_CHECK_S),
+        # The console takes a report of ten seconds ago for a problem.
+        PeriodicJob(
+            "status-reports",
+            exchange.poll_peers,
+            exchange.is_poll_due,
+            idle_tick_s=DRIVE_STATE_CHECK_S,
+        ),
         make_periodic_job("drive-review", review_drives),
         make_periodic_job("pools", pools.run_once, pools.has_pending_pool_addition),
         make_periodic_job(
@@ -144,9 +169,13 @@ def build_main_process_jobs(
             "former-slots", maintenance.slot_verifier.run_once, maintenance.slot_verifier.is_due
         ),
         PeriodicJob("voters", voters.run_once, voters.is_due),
-        PeriodicJob("clock", node.clock_keeper.run_once),
+        PeriodicJob("clock", node.clock_keeper.run_once, idle_tick_s=DRIVE_STATE_CHECK_S),
         make_periodic_job("smart", smart),
-        *([make_periodic_job("vault-token", token.run_once)] if token else []),
+        *(
+            [make_periodic_job("vault-token", token.run_once, keeps_pace=has_peers)]
+            if token
+            else []
+        ),
         # repair
         PeriodicJob("job-settings", lambda deadline: controls.refresh(deadline=deadline)),
         make_periodic_job("repair", repair),
@@ -181,11 +210,14 @@ def build_main_process_jobs(
         ),
         make_periodic_job("cold-storage", engine.cold.run_once, once_serving(has_trusted_time)),
         make_periodic_job("inventory", engine.inventories.run_once, on_primary(once_serving())),
-        make_periodic_job("events", events.run_once, once_serving(events.should_poll_now)),
+        make_periodic_job(
+            "events", events.run_once, once_serving(events.should_poll_now), events.polls_for_peers
+        ),
         make_periodic_job(
             "replication",
             replication.run_once,
             on_primary(once_serving(lambda: not is_copy and replication.should_poll_now())),
+            replication.polls_for_peers,
         ),
         make_periodic_job(
             "replicated-deletions",
@@ -241,13 +273,18 @@ def _build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     """Returns the jobs that every process runs for the requests that it has served."""
     reads = engine.data_path.sources.active_reads
     return (
-        PeriodicJob("shard-pins", reads.renew_shard_pins, reads.needs_pin_renewal),
+        PeriodicJob("shard-pins", reads.renew_shard_pins, reads.needs_pin_renewal, reads.has_reads),
         PeriodicJob(
             "change-log",
             engine.change_log.wait_until_stored,
             engine.change_log.has_unstored_changes,
+            keeps_pace=engine.change_log.has_unstored_changes,
         ),
-        make_periodic_job("access-log", engine.objects.access_log.run_once),
+        PeriodicJob(
+            "access-log",
+            lambda _: engine.objects.access_log.run_once(),
+            idle_tick_s=DRIVE_STATE_CHECK_S,
+        ),
         PeriodicJob(
             "key-usage",
             lambda deadline: engine.identity.flush_key_usage(deadline=deadline),
@@ -257,7 +294,10 @@ def _build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
 
 
 def make_periodic_job(
-    name: str, run: JobRun, is_due: Callable[[], bool] = lambda: True
+    name: str,
+    run: JobRun,
+    is_due: Callable[[], bool] = lambda: True,
+    keeps_pace: Callable[[], bool] = lambda: False,
 ) -> PeriodicJob:
     """Returns a job whose run sets its own deadlines."""
-    return PeriodicJob(name, lambda _deadline: run(), is_due)
+    return PeriodicJob(name, lambda _deadline: run(), is_due, keeps_pace)

@@ -147,6 +147,7 @@ class Maintenance:
             clock,
             formation.shake_hands,
             self._is_diverged,
+            core.guard.pacer.wake,
         )
         self.partial_restore = PartialRestoreCheck(
             cluster, drives, core.membership, formation.bootstrap, self.rollback_check

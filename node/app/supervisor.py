@@ -419,6 +419,7 @@ class WorkerSupervisor:
             MessageType.REPORT: partial(self._on_worker_report, slot, metric_receiver),
             MessageType.DRIVE_LOAD: slot.record_drive_load,
             MessageType.DRIVE_FAILED: self._on_drive_failure,
+            MessageType.WAKE: self._on_worker_activity,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.AUDIT: self._on_audit_record,
             MessageType.EVENT: self._on_live_event,
@@ -435,6 +436,10 @@ class WorkerSupervisor:
             return encode_lock(await response)
 
         return later()
+
+    def _on_worker_activity(self, _payload: bytes) -> bytes:
+        self._core.guard.pacer.wake()
+        return b""
 
     def _on_drive_failure(self, drive_id: bytes) -> bytes:
         self._core.dispatcher.check_health_now(drive_id)

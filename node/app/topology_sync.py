@@ -15,6 +15,7 @@ from node.runtime.system.scheduling import align_delay_to_tick
 
 REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology
 HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer
+IDLE_HANDSHAKE_INTERVAL_S = 30.0  # a new revision in a heartbeat ends the idle time
 
 
 async def run_topology_sync_loop(
@@ -26,8 +27,8 @@ async def run_topology_sync_loop(
     replacements = 0  # the most drive replacements that a peer's heartbeat has shown
     while True:
         now, alive = core.clock.monotonic(), core.membership.online_peers()
-        never = -HANDSHAKE_INTERVAL_S
-        due = [peer for peer in alive if now - synced_at.get(peer, never) >= HANDSHAKE_INTERVAL_S]
+        interval_s = IDLE_HANDSHAKE_INTERVAL_S if core.guard.pacer.is_idle else HANDSHAKE_INTERVAL_S
+        due = [peer for peer in alive if now - synced_at.get(peer, -interval_s) >= interval_s]
         known = bootstrap.known_format_revision
         ahead = [peer for peer in alive if peer not in due and read_value(peer, REVISION) > known]
         due += ahead[:1]

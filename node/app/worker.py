@@ -253,6 +253,7 @@ class Worker:
         """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
         self.core.dispatcher.start()
         self._main = await self._connect(self._build_message_handlers())
+        self.core.guard.pacer.on_wake = lambda: self.notify_main_process(MessageType.WAKE, b"")
         self.core.dispatcher.add_state_listener(self._report_drive_failure)
         self.core.peers.start()
         self.core.membership.set_heartbeat_value(LEVEL, self.core.settings.feature_level)

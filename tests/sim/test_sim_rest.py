@@ -63,7 +63,7 @@ def test_idle_drives_are_left_alone_until_a_request(nodes, drives):
             box.wall_offset_s += 2 * DAY_S
         await asyncio.sleep(400)
         assert io == [] and set(list_alerts(world)) == {"ClockJumped"}
-        assert world.boxes[1].node.core.guard.pacer.is_idle == (nodes == 1)
+        assert world.boxes[1].node.core.guard.pacer.is_idle
         world.boxes[1].wall_offset_s = 0.0  # as the client signs
         assert (await world.client.request(1, "GET", "/photos/a")).body == BODY
         await world.until(lambda: ("fsync", "/node1/disk1/check") in io, 4)

@@ -41,10 +41,11 @@ class LocalAdmin:
             admin_request = _request_decoder.decode(payload)
         except msgspec.MsgspecError as error:
             raise ClientError(f"unknown admin request: {error}") from error
-        if isinstance(admin_request, ReadLogRequest):
-            return _encode(local_logs.read_log(self._node.core, admin_request))
         if isinstance(admin_request, AlertSyncRequest):
             return _encode(self._node.notifier.handle_request(admin_request))
+        self._node.core.guard.pacer.wake()  # the others come from an operator
+        if isinstance(admin_request, ReadLogRequest):
+            return _encode(local_logs.read_log(self._node.core, admin_request))
         if isinstance(admin_request, ReadTraceRequest):
             return _encode(local_logs.read_request_trace(self._node.core, admin_request))
         if isinstance(admin_request, NewDrivesRequest):

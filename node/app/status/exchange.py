@@ -136,6 +136,7 @@ class StatusExchange:
     def record_status_viewed(self) -> None:
         """Records that a user is viewing the status, which makes polling more frequent for a while."""
         self._viewed_at = self._core.clock.monotonic()
+        self._core.guard.pacer.wake()
 
     def reports_of_online_nodes(self) -> dict[str, NodeReport]:
         alive = self._core.membership.online_peers()

@@ -31,6 +31,7 @@ class MessageType(enum.IntEnum):
     REPORT = 3
     DRIVE_LOAD = 4  # a DriveLoad, or None when the delays have ended
     DRIVE_FAILED = 14  # the id of a drive that the main process should check
+    WAKE = 15  # the worker is active, so the main process must not be idle
     AUDIT = 10  # a line of the audit log
     EVENT = 20  # a LiveEvent for the node's event feed
     EVENT_FEED = 21  # a listener's call to that feed

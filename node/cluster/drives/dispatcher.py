@@ -31,6 +31,7 @@ from node.cluster.drives.monitored_drive import (
     ReplyCallback,
     SlotBinding,
 )
+from node.cluster.drives.polls import POLLS
 from node.cluster.drives.slot_masks import build_slot_masks, is_drive_rebuilding
 from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.breaker import CLOSED
@@ -52,8 +53,6 @@ LATE_REPLY = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
 _OPERATIONS: dict[int, str] = {
     int(op.__struct_config__.tag): drive_ops.metric_label(op) for op in drive_ops.DriveOp.__args__
 }
-
-
 _REFUSING = frozenset({DriveState.HUNG, DriveState.CONDEMNED})
 
 
@@ -69,7 +68,7 @@ class DriveDispatcher:
         groups: int = DRIVE_BULK_GROUPS,
     ) -> None:
         """`drives` lists (path, service) in volume order. `groups` limits the stripes in flight per set."""
-        self._guard = guard
+        self._guard, self._pacer = guard, guard.pacer
         self._clock = clock
         self._metrics = metrics
         self._drives = [
@@ -303,6 +302,8 @@ class DriveDispatcher:
         A drive that fails, is rejected or lags behind the others yields an encoded Failed. `max_late` limits how
         many drives are left out for lagging.
         """
+        if self._pacer.is_quiet and operation not in POLLS:
+            self._pacer.wake()
         sends: list[tuple[CallTarget, Send] | HoldfastError] = []
         for drive_id, op in calls:
             drive = self._by_id.get(drive_id)
@@ -422,6 +423,8 @@ class DriveDispatcher:
             refused: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
             refused.set_exception(TargetDown(f"drive {drive.path} is {drive.state.name.lower()}"))
             return refused
+        if self._pacer.is_quiet and name not in POLLS:
+            self._pacer.wake()
         frame = drive_id + data
         send = partial(drive.process.submit, frame)
         if slabs:

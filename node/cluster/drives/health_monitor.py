@@ -35,6 +35,7 @@ from node.base.limits import (
     DRIVE_UNRESPONSIVE_CHECK_S,
     MAX_CALL_S,
     NOTICEABLE_DELAY_S,
+    SLOW_BACKGROUND_TICK_S,
     STALL_TIMEOUT_S,
     START_PER_DRIVE_S,
 )
@@ -139,23 +140,48 @@ class DriveHealthMonitor:
 
     # ---- health checks ----
     async def _health_check_loop(self) -> None:
+        pacer = self._guard.pacer
         while True:
+            if any(self._needs_attention(drive) for drive in self._drives if drive.is_listed):
+                pacer.wake()
+            pacer.review()
             now = self._clock.monotonic()
             for drive in self._drives:
                 if drive.is_listed and (
                     drive.state in _UNRESPONSIVE
+                    or (pacer.is_idle and drive.check is None)
                     or now >= drive.due_at - DRIVE_UNRESPONSIVE_CHECK_S / 2
                 ):
                     drive.due_at = now + DRIVE_STATE_CHECK_S
                     self._run_scheduled_health_check(drive)
                 elif drive.state is DriveState.ONLINE and drive.has_starting_slot:
                     self.check_now(drive)
-            now = self._clock.monotonic()
-            await self._clock.sleep(
-                delay_until_multiple(now, DRIVE_STATE_CHECK_S)
-                if self._guard.pacer.is_idle
-                else align_delay_to_tick(now, DRIVE_UNRESPONSIVE_CHECK_S)
-            )
+            await self._wait_for_next_checks()
+
+    async def _wait_for_next_checks(self) -> None:
+        pacer, now = self._guard.pacer, self._clock.monotonic()
+        if not pacer.is_idle:
+            await self._clock.sleep(align_delay_to_tick(now, DRIVE_UNRESPONSIVE_CHECK_S))
+            return
+        if pacer.has_peers:
+            delay_s = align_delay_to_tick(now, SLOW_BACKGROUND_TICK_S)
+            asyncio.get_running_loop().call_later(delay_s, self._wake_if_check_is_late)
+        await self._clock.sleep(delay_until_multiple(now, DRIVE_STATE_CHECK_S))
+
+    def _wake_if_check_is_late(self) -> None:
+        """The peers must learn of a delay before their own checks time out (node.cluster.quorum.quorum_delay)."""
+        if any(drive.check is not None for drive in self._drives):
+            self._guard.pacer.wake()
+
+    def _needs_attention(self, drive: MonitoredDrive) -> bool:
+        """Returns whether jobs or peers may have to react to the drive's condition."""
+        usage = drive.usage
+        return (
+            drive.state is not DriveState.ONLINE
+            or drive.has_starting_slot
+            or drive.has_rebuilding_slot
+            or (usage is not None and bool(usage.full or usage.damaged))
+        )
 
     def _run_scheduled_health_check(self, drive: MonitoredDrive) -> None:
         if not drive.process.is_running:
@@ -289,6 +315,8 @@ class DriveHealthMonitor:
     def _on_check_passed(self, drive: MonitoredDrive, usage: drive_ops.DriveHealthReport) -> None:
         was_full = drive.usage is not None and drive.usage.full
         drive.usage, self.slot_masks = usage, None
+        if self._needs_attention(drive):
+            self._guard.pacer.wake()
         if usage.full is not was_full:
             for listener in self.full_listeners:
                 listener(self.build_status(drive))
@@ -379,6 +407,7 @@ class DriveHealthMonitor:
         if state is drive.state:
             return
         drive.state, self.slot_masks = state, None
+        self._guard.pacer.wake()
         self._set_resting(drive, False)
         self._metrics.set_drive_state(drive.path, int(state))
         for listener in self.state_listeners:

@@ -58,3 +58,7 @@ assert LANES.keys() == set(RpcMethod)
 LINK_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.LOCK, Lane.BULK, Lane.CONTROL)
 # Lanes that prefer a data port of the peer (node.cluster.rpc.data_link).
 DATA_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.BULK)
+# Idle nodes call these too, so they do not wake the callee. Their handlers do, if a call changes something.
+POLLS = frozenset(
+    {RpcMethod.HELLO, RpcMethod.DRIVE_OPS, RpcMethod.INFO, RpcMethod.FORMING, RpcMethod.ADMIN}
+)

@@ -40,9 +40,10 @@ from node.cluster.rpc.errors import (
     wrong_address_error,
 )
 from node.cluster.rpc.link import NodeCredentials
-from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.methods import POLLS, RpcMethod
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, InboundPeerStream, Rng
+from node.runtime.system.idle_pacer import IdlePacer
 from node.runtime.system.scheduling import call_after_pending_io, resolve_if_pending
 
 T = TypeVar("T")
@@ -92,6 +93,7 @@ class PeerServer:
         rng: Rng,
         set_request_id: Callable[[str], object] = lambda _request_id: None,
         on_life: Callable[[str], None] = lambda _peer: None,
+        pacer: IdlePacer | None = None,
     ) -> None:
         """`on_life(peer)` is called for every batch of calls."""
         self.me = me
@@ -101,6 +103,7 @@ class PeerServer:
         self.handlers: dict[RpcMethod, Handler] = {RpcMethod.HELLO: lambda *_: b"", **handlers}
         self.set_request_id = set_request_id
         self.on_peer_activity = on_life
+        self.pacer = pacer or IdlePacer(clock)
         self.refused: dict[str, int] = {}  # rejected callers, by reason
         self._peers = {peer: peer for peer in peers}  # addresses by id
         self._upload = upload
@@ -418,6 +421,8 @@ class _InboundSession:
         inbound = self.inbound
         call_id, request_id = call.id, call.request_id
         inbound.set_request_id(request_id)
+        if inbound.pacer.is_quiet and call.method not in POLLS:
+            inbound.pacer.wake()
         context = CallContext(
             peer=self.peer,
             incarnation=self.incarnation,

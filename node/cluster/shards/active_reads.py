@@ -38,6 +38,9 @@ class ActiveReads:
 
         return end
 
+    def has_reads(self) -> bool:
+        return bool(self._readings)
+
     def needs_pin_renewal(self) -> bool:
         began, _, _ = next(iter(self._readings.values()), (float("inf"), None, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S

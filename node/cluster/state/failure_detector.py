@@ -11,12 +11,15 @@ Three cases are distinguished from an unresponsive peer:
 - The peer receives nothing from this node (a one-way partition). Its heartbeats carry the duration, which counts as
   unresponsiveness unless this node was not sending for that long.
 
+A peer that reports being idle may skip every second heartbeat. That is no delay, and it gets the capped timeouts.
+
 Only a heartbeat, never other traffic, ends DEAD. An UNKNOWN peer was never seen. Callers pass in the time.
 """
 
 from __future__ import annotations
 
 import enum
+import math
 from dataclasses import dataclass
 
 from node.base import limits
@@ -59,6 +62,7 @@ class FailureDetector:
         "_unseen_s",
         "delays",
         "extension_s",
+        "is_idle",
         "lag_s",
         "last_activity_at",
         "status",
@@ -68,6 +72,7 @@ class FailureDetector:
         self.status = PeerStatus.UNKNOWN
         self.lag_s = 0.0
         self.extension_s = 0.0
+        self.is_idle = False  # according to its last heartbeat
         self.delays = DelayHistory()  # late heartbeats, round trips and reported lag
         self._rules = rules
         self.last_activity_at = now  # last activity; has no effect while the peer is DEAD
@@ -77,9 +82,14 @@ class FailureDetector:
         self._unseen_s = 0.0  # how long the peer reports not having seen this node
         self._talking_since = now
 
-    def record_heartbeat(self, now: float, lag_s: float, unseen_s: float | None) -> PeerStatus:
+    def record_heartbeat(
+        self, now: float, lag_s: float, unseen_s: float | None, *, is_idle: bool = False
+    ) -> PeerStatus:
         """Records a heartbeat. `unseen_s` is the time since the peer last saw this node, or None if it never did."""
         gap_s = 0.0 if self._last_beat_at is None else now - self._last_beat_at
+        if self.is_idle and gap_s > self._rules.interval_s:
+            gap_s = max(self._rules.interval_s, gap_s - self._rules.interval_s)
+        self.is_idle = is_idle
         self.delays.record_delay(now, max(lag_s, gap_s - self._rules.interval_s))
         if self._last_beat_at is not None and self.status is not PeerStatus.DEAD:
             self._deviation_s += _WEIGHT * (abs(gap_s - self._mean_s) - self._deviation_s)
@@ -103,6 +113,11 @@ class FailureDetector:
         if self.status in (PeerStatus.UP, PeerStatus.SUSPECT):
             self.status = self._compute_status(now)
         return self.status
+
+    def is_quiet(self, now: float) -> bool:
+        """Returns whether the peer's next heartbeat is overdue, and nothing else has arrived."""
+        skipped_s = self._rules.interval_s if self.is_idle else 0.0
+        return now - self.last_activity_at >= limits.QUIET_AFTER_S + skipped_s
 
     def is_sending(self, now: float) -> bool:
         """Returns whether the peer is online, or DEAD only because of what its heartbeats report."""
@@ -133,6 +148,8 @@ class FailureDetector:
         return PeerStatus.UP
 
     def _expected_heartbeat_gap_s(self) -> float:
+        if self.is_idle:
+            return math.inf
         return self._mean_s + _DEVIATIONS * self._deviation_s
 
     def _suspect_timeout_s(self) -> float:

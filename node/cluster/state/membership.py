@@ -10,6 +10,9 @@ Ten times a second, a tick on the event loop polls the detectors. A late tick me
 discounted for every peer. DEAD fails the requests waiting for a peer and opens its circuit breakers, and its next
 heartbeat makes it usable immediately. A new incarnation counts as going offline and returning.
 
+An idle node ticks twice a second. A late heartbeat wakes it before any timeout, and so does a changed value. Two nodes
+that have told each other that they are idle skip every second exchange, until either wakes.
+
 The timeouts grow while this node keeps stalling, or while so many peers are late that no majority can avoid them
 (node.cluster.state.delay_history). A single slow peer and silent peers extend nothing.
 """
@@ -18,13 +21,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import math
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 from google.protobuf.message import DecodeError
 
-from node.base.limits import DRIVE_STATE_CHECK_S, QUIET_AFTER_S
+from node.base.limits import DRIVE_STATE_CHECK_S
 from node.cluster.rpc.auth import IncarnationTable, wrong_secret_error
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.errors import (
@@ -45,12 +47,13 @@ from node.cluster.state.delay_history import (
 )
 from node.cluster.state.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
 from node.cluster.state.peer_directory import PeerTable
+from node.cluster.state.tracked_peer import TrackedPeer
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.targets import CallTarget
 from node.runtime.interfaces import Clock, HeartbeatSender
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
-from node.runtime.system.idle_pacer import delay_until_multiple
+from node.runtime.system.idle_pacer import IdlePacer, delay_until_multiple
 from node.runtime.system.scheduling import align_delay_to_tick
 
 __all__ = ["Membership", "PeerState", "PeerStatus"]
@@ -58,12 +61,12 @@ __all__ = ["Membership", "PeerState", "PeerStatus"]
 TICK_S = 0.1
 REPORT_EVERY_TICKS = 10
 ESTIMATE_EVERY_TICKS = 3
-# A node that responded to a peer's heartbeat within this many intervals need not initiate one.
-ANSWERED_INTERVALS = 1.2
 # A tick this late is a stall of this node, not scheduling noise.
 STANDSTILL_S = 0.25
 # An unlisted node counts as online for this long after its last heartbeat.
 STRANGER_S = 10.0
+# The endings of values that report space. Other programs change those on a shared file system.
+_SPACE_UNITS = ("_mib", "_gib")
 
 OnChange = Callable[[str, PeerStatus, PeerStatus], None]
 
@@ -81,37 +84,6 @@ class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     versions: Mapping[str, int] = {}
 
 
-class _TrackedPeer:
-    __slots__ = (
-        "answered_at",
-        "changed_at",
-        "detector",
-        "incarnation",
-        "last_seen_at",
-        "name",
-        "rtt_s",
-        "sequence",
-        "too_old_incarnation",
-        "traffic_at",
-        "unreported_rtt_s",
-        "versions",
-    )
-
-    def __init__(self, name: str, detector: FailureDetector, now: float) -> None:
-        self.name = name
-        self.detector = detector
-        self.changed_at = now
-        self.last_seen_at: float | None = None  # read by the heartbeat thread
-        self.answered_at = -math.inf  # last response to its heartbeat; likewise
-        self.traffic_at = -math.inf  # last activity other than a heartbeat
-        self.incarnation = 0
-        self.too_old_incarnation: int | None = None  # the last one that was refused for its version
-        self.sequence = 0
-        self.rtt_s = 0.0
-        self.unreported_rtt_s = 0.0  # a peer that only responds cannot measure it
-        self.versions: dict[str, int] = {}
-
-
 class Membership:
     """Tracks each peer's status, and the values that the nodes publish in their heartbeats."""
 
@@ -125,7 +97,7 @@ class Membership:
         observer: CallMetrics,
         incarnations: IncarnationTable,
         rules: DetectorTimeouts | None = None,
-        is_idle: Callable[[], bool] = lambda: False,
+        pacer: IdlePacer | None = None,
     ) -> None:
         now = clock.monotonic()
         self._me = me
@@ -136,7 +108,7 @@ class Membership:
         self._incarnations = incarnations
         self._rules = rules or DetectorTimeouts()
         self._peers = {
-            name: _TrackedPeer(name, FailureDetector(self._rules, now), now) for name in peers
+            name: TrackedPeer(name, FailureDetector(self._rules, now), now) for name in peers
         }
         self._table = PeerTable((me.node, *peers), {name: name for name in peers}, me.node, "")
         self._sequences = itertools.count(1)  # next() is atomic across both threads
@@ -153,7 +125,7 @@ class Membership:
         self.main_data_port = 0  # likewise
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
-        self._is_idle = is_idle  # never with peers
+        self._pacer = pacer or IdlePacer(clock)
         self._own_delays = DelayHistory()
         self.delay_s = 0.0  # the recurring delay that no majority avoids; 0 on a healthy cluster
         self.timeout_extension_s = (
@@ -191,7 +163,7 @@ class Membership:
         now, before = self._clock.monotonic(), self._peers
         # Replaced rather than mutated, because the heartbeat thread reads both.
         self._peers = {
-            name: before.get(name) or _TrackedPeer(name, FailureDetector(self._rules, now), now)
+            name: before.get(name) or TrackedPeer(name, FailureDetector(self._rules, now), now)
             for name in table.peers
         }
         self._table = table
@@ -204,18 +176,19 @@ class Membership:
                 self._observer.remove_peer(name)
 
     def _schedule_next_peer_check(self) -> None:
-        pause_s = align_delay_to_tick(self._clock.monotonic(), TICK_S)
+        if self._pacer.is_idle:
+            interval_s = self._rules.interval_s if self._peers else DRIVE_STATE_CHECK_S
+            pause_s = delay_until_multiple(self._tick_at, interval_s)
+            self._tick_at += pause_s - TICK_S  # the skipped ticks are no stall
+        else:
+            pause_s = align_delay_to_tick(self._clock.monotonic(), TICK_S)
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
 
     def _on_timer(self) -> None:
-        if self._is_idle():
+        try:
             self.update_peer_statuses()
-            pause_s = delay_until_multiple(self._tick_at, DRIVE_STATE_CHECK_S)
-            self._tick_at += pause_s - TICK_S  # the skipped ticks are no stall
-            self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
-            return
-        self._schedule_next_peer_check()
-        self.update_peer_statuses()
+        finally:
+            self._schedule_next_peer_check()
 
     def update_peer_statuses(self) -> None:
         now = self._clock.monotonic()
@@ -224,6 +197,7 @@ class Membership:
         self._ticks += 1
         if late_s > PROMPT_S:
             self._own_delays.record_delay(now, late_s)
+            self._pacer.wake()
         if late_s > STANDSTILL_S:
             for peer in self._peers.values():
                 peer.detector.compensate_for_local_stall(late_s, now)
@@ -237,6 +211,8 @@ class Membership:
             detector.extension_s = self.timeout_extension_s
             before = detector.status
             after = detector.update_status(judged_at)
+            if after is not PeerStatus.UP or detector.is_quiet(now):
+                self._pacer.wake()
             if after is not before:
                 self._on_status_change(peer, before, after)
             elif self._ticks % REPORT_EVERY_TICKS == 0:
@@ -297,15 +273,11 @@ class Membership:
         """Returns whether a peer was inactive for QUIET_AFTER_S. This is only a reason to prefer others."""
         known = self._peers.get(peer)
         now = self._clock.monotonic() - self.timeout_extension_s
-        return known is None or now - known.detector.last_activity_at >= QUIET_AFTER_S
+        return known is None or known.detector.is_quiet(now)
 
     def peers_without_recent_traffic(self) -> list[str]:
         now = self._clock.monotonic() - self.timeout_extension_s
-        return [
-            p.name
-            for p in self._peers.values()
-            if now - p.detector.last_activity_at >= QUIET_AFTER_S
-        ]
+        return [p.name for p in self._peers.values() if p.detector.is_quiet(now)]
 
     def is_suspect_or_offline(self, peer: str) -> bool:
         known = self._peers.get(peer)
@@ -336,13 +308,23 @@ class Membership:
         """Adds a value to this node's heartbeats. Peers read it with `peer_heartbeat_value`."""
         assert version >= 0, f"{name} is {version}: a negative value would break every heartbeat"
         if self._versions.get(name) != version:
-            # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
-            self._versions = {**self._versions, name: version}
+            self._set_own_values({**self._versions, name: version})
 
     def replace_heartbeat_values(self, prefix: str, values: Mapping[str, int]) -> None:
         """Sets `values` and removes the others that begin with `prefix`. No heartbeat has only a part of the change."""
         kept = {name: v for name, v in self._versions.items() if not name.startswith(prefix)}
-        self._versions = {**kept, **values}
+        self._set_own_values({**kept, **values})
+
+    def _set_own_values(self, values: dict[str, int]) -> None:
+        self._wake_if_changed(self._versions, values)
+        # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
+        self._versions = values
+
+    def _wake_if_changed(self, old: dict[str, int], new: dict[str, int]) -> None:
+        if self._pacer.is_quiet and old != new:
+            changed = (name for name, _ in old.items() ^ new.items())
+            if not all(name.endswith(_SPACE_UNITS) for name in changed):
+                self._pacer.wake()
 
     def may_open_circuit_breaker(self, target: CallTarget, guard: Guard) -> bool:
         """Returns whether a circuit breaker may open. Errors alone must never cost a quorum.
@@ -370,10 +352,17 @@ class Membership:
             return b""
         if known.too_old_incarnation == self._incarnations.highest_seen(peer):
             return b""  # it must count this node as offline too
-        silent_s = self._clock.monotonic() - known.answered_at
-        if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
-            return b""
-        return self.make_heartbeat(peer)
+        is_due = known.is_heartbeat_due(
+            self._clock.monotonic(),
+            self._rules.interval_s,
+            is_responder=peer < self._me.node,
+            is_idle=self._reports_idle(),
+        )
+        return self.make_heartbeat(peer) if is_due else b""
+
+    def _reports_idle(self) -> bool:
+        """A stalled event loop cannot wake the pacer, and its lag must be reported at the usual rate."""
+        return self._pacer.is_idle and self.event_loop_lag_s <= PROMPT_S
 
     def make_heartbeat(self, peer: str) -> bytes:
         """Returns a signed heartbeat for a peer. Also called from the heartbeat thread."""
@@ -383,6 +372,7 @@ class Membership:
         now = self._clock.monotonic()
         last_seen_at = known.last_seen_at
         rtt_s, known.unreported_rtt_s = known.unreported_rtt_s, 0.0
+        known.sent_at, known.told_idle = now, (is_idle := self._reports_idle())
         beat = pb.Beat(
             node=self._me.node,
             target=peer,
@@ -395,6 +385,7 @@ class Membership:
             data_ports=self.data_ports,
             main_data_port=self.main_data_port,
             proves_first=True,
+            is_idle=is_idle,
             cluster_id=table.cluster_id,
             address=table.address if table.cluster_id else "",
         )
@@ -493,18 +484,21 @@ class Membership:
             return  # out of order, or replayed
         peer.sequence = beat.sequence
         peer.last_seen_at = now
-        peer.versions = dict(beat.versions)
+        old, peer.versions = peer.versions, dict(beat.versions)
+        self._wake_if_changed(old, peer.versions)
         self._links.set_data_ports(peer.name, beat.data_ports, beat.main_data_port)
         peer.detector.delays.record_delay(now, beat.rtt_ms / 1000)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
-        after = peer.detector.record_heartbeat(now, beat.lag_ms / 1000, unseen_s)
+        after = peer.detector.record_heartbeat(
+            now, beat.lag_ms / 1000, unseen_s, is_idle=beat.is_idle
+        )
         if after is not before:
             self._on_status_change(peer, before, after)
         elif after is not PeerStatus.DEAD:
             self._links.reconnect_and_probe(peer.name)
 
-    def _on_peer_restart(self, peer: _TrackedPeer, incarnation: int, now: float) -> None:
+    def _on_peer_restart(self, peer: TrackedPeer, incarnation: int, now: float) -> None:
         """Handles a new incarnation of a peer, which proves that the previous process is gone."""
         before = peer.detector.status
         if before in (PeerStatus.UP, PeerStatus.SUSPECT):
@@ -520,13 +514,14 @@ class Membership:
     # ---- status changes --------------------------------------------------------------------------
     def _update_online_peers(self) -> None:
         self.changes += 1
+        self._pacer.wake()
         self._alive = tuple(
             name
             for name, each in self._peers.items()
             if each.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT)
         )
 
-    def _on_status_change(self, peer: _TrackedPeer, old: PeerStatus, new: PeerStatus) -> None:
+    def _on_status_change(self, peer: TrackedPeer, old: PeerStatus, new: PeerStatus) -> None:
         peer.changed_at = self._clock.monotonic()
         self._update_online_peers()
         if new is PeerStatus.DEAD:
@@ -537,7 +532,7 @@ class Membership:
         for callback in self._callbacks:
             callback(peer.name, old, new)
 
-    def _update_peer_metrics(self, peer: _TrackedPeer) -> None:
+    def _update_peer_metrics(self, peer: TrackedPeer) -> None:
         self._observer.set_peer_state(
             peer.name,
             peer.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT),

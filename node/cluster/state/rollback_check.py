@@ -87,8 +87,13 @@ class RollbackCheck:
         clock: Clock,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]] | None = None,
         is_diverged: Callable[[bytes], Awaitable[bool]] | None = None,
+        wake: Callable[[], None] = lambda: None,
     ) -> None:
-        """`shake_hands(peer, deadline)` returns the reasons why the peer is incompatible."""
+        """`shake_hands(peer, deadline)` returns the reasons why the peer is incompatible.
+
+        `wake` is called when there is something to store or send, because an idle node runs this job less often.
+        """
+        self._wake = wake
         self._shake_hands, self._is_diverged = shake_hands, is_diverged
         self._compatible: dict[str, int] = {}  # by peer: the incarnation that is known to be
         self._me = me
@@ -147,6 +152,7 @@ class RollbackCheck:
     def _stop_slots(self, slots: Iterable[bytes], number: int) -> None:
         if self._known.add_all([Watermark(slot, _REJECTED_INCARNATION, number) for slot in slots]):
             self._next_at = self._clock.monotonic()
+            self._wake()
 
     def is_rejected(self, slot: bytes) -> bool:
         return Watermark(slot, _REJECTED_INCARNATION, _REJECTED_NUMBER) in self._known
@@ -300,6 +306,7 @@ class RollbackCheck:
         self._merge_watermarks(received.watermarks, peer)
 
     def handle_peer_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
+        self._wake()
         answer = WatermarkMessage((), False)
         if received.ready is not None:
             is_ready = self._review_peer(peer, received.ready) and self._has_read_local_watermarks()

@@ -280,7 +280,7 @@ class Guard:
             work.close()
             raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         requests, outcome = self.requests, "error"
-        if self.pacer.is_idle:
+        if self.pacer.is_quiet:
             self.pacer.wake()
         requests.begun += 1
         requests.running += 1

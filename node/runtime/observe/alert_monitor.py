@@ -13,6 +13,7 @@ from node.runtime.observe.problems import CODES, Problem
 from node.runtime.observe.samples import collect_samples
 
 EVALUATION_INTERVAL_S = 15.0
+_TIMER_SLACK_S = 0.05  # an idle node's next call would come seconds later
 # How long a problem must need action before its alert fires. An operator causes most of the informational ones.
 HOLD_S = {"critical": 60.0, "warning": 60.0, "info": 3600.0}
 
@@ -34,7 +35,7 @@ class AlertMonitor:
     def evaluate_if_due(self, time: Callable[[], float]) -> None:
         """Evaluates the rules if that is due. `time` returns the wall clock time according to the other nodes."""
         now, evaluator = self._clock.monotonic(), self._evaluator
-        if now - self._evaluated_at < EVALUATION_INTERVAL_S:
+        if now - self._evaluated_at < EVALUATION_INTERVAL_S - _TIMER_SLACK_S:
             return
         is_first, self._evaluated_at = self._evaluated_at == float("-inf"), now
         evaluator.window.add(

@@ -171,6 +171,11 @@ class DeliveryJob:
             return False
         return self._clock.monotonic() >= self._next_run_at
 
+    def polls_for_peers(self) -> bool:
+        """Returns whether peers may queue events for this node to deliver. Their writes need not reach its drives."""
+        cluster = self._cluster
+        return bool(self._sender.targets) and len(cluster.nodes) > 1 and cluster.is_leader()
+
     async def run_once(self) -> None:
         """Polls the outboxes once and waits at most EVENTS_RUN_S for the deliveries."""
         if not self.should_poll_now():

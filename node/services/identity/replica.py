@@ -7,9 +7,9 @@ One system document, read and replaced by quorum, holds the directory or the hea
   once a quorum of nodes has applied it.
 - Stale replica: heartbeats carry versions. A node that has seen a higher version reads the document before it
   authenticates a caller. If it cannot, it raises Unavailable (503) and never denies access.
-- Refresh: the document is read every IDENTITY_REFRESH_INTERVAL_S even without a notification. A timeout is counted
-  whenever no read has succeeded for the length of one attempt, so the alert also detects reads that fail
-  immediately.
+- Refresh: the document is read every IDENTITY_REFRESH_INTERVAL_S even without a notification, and once per tick on
+  an idle node. A timeout is counted whenever no read has succeeded for the length of one attempt, so the alert also
+  detects reads that fail immediately.
 - Start-up: until a quorum responds, the node uses the unverified copy on its drives. The first quorum read replaces
   that copy whatever its version. A higher version in a peer's heartbeat makes it stale like any other.
 - Repair: the copy replaces a corrupt document, and on a single node also a lost or older one (`directory_repair`).
@@ -351,7 +351,9 @@ class DirectoryReplica:
     async def _refresh_loop(self) -> None:
         succeeded_at = self._clock.monotonic()
         while True:
+            idle_from = self._clock.monotonic()
             await self._guard.pacer.wait_if_idle()
+            succeeded_at += self._clock.monotonic() - idle_from  # no read was due meanwhile
             self._start_or_join_read()
             pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
             await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), pause_s))

@@ -164,7 +164,8 @@ class GrpcHeartbeatSender:
         pool = ThreadPoolExecutor(threads, thread_name_prefix="heartbeat")
         due = time.monotonic()
         while not self._stopping.wait(max(0.0, due - time.monotonic())):
-            due = max(due + interval_s, time.monotonic() + interval_s / 2)
+            # On the event loop's tick, so that the responses find it awake.
+            due = round(time.monotonic() / interval_s + 1) * interval_s
             wanted = get_addresses().items()
             for former in routes.keys() - wanted:
                 routes.pop(former).close()

@@ -61,7 +61,7 @@ _SLOWEST_PEER_MS = int(1000 * limits.SLOWEST_PEER_S)
 
 # Any received byte resets the keepalive timeout, so a late ping cannot cut a busy stream.
 _KEEPALIVE_OPTIONS: Options = [
-    ("grpc.keepalive_time_ms", int(1000 * limits.KEEPALIVE_INTERVAL_S)),
+    ("grpc.keepalive_time_ms", int(1000 * limits.GRPC_KEEPALIVE_INTERVAL_S)),
     ("grpc.keepalive_timeout_ms", _SLOWEST_PEER_MS),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),

@@ -31,6 +31,7 @@ class Node:
         self.membership = SimpleNamespace(online_peers=lambda: PEERS)
         self.dispatcher = SimpleNamespace(local_drives=lambda: ())
         self.clock = SimpleNamespace(monotonic=lambda: self.now)
+        self.guard = SimpleNamespace(pacer=SimpleNamespace(wake=lambda: None))
         self.peers = SimpleNamespace(call=self._call)
 
     def _call(self, *_: Any, **__: Any) -> asyncio.Future[bytes]:

@@ -127,7 +127,7 @@ class Ending(_message.Message):
     def __init__(self, payload: _Optional[bytes] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports", "proves_first", "cluster_id", "address", "main_data_port")
+    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports", "proves_first", "cluster_id", "address", "main_data_port", "is_idle")
     class VersionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class Beat(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     MAIN_DATA_PORT_FIELD_NUMBER: _ClassVar[int]
+    IS_IDLE_FIELD_NUMBER: _ClassVar[int]
     node: str
     target: str
     incarnation: int
@@ -161,7 +162,8 @@ class Beat(_message.Message):
     cluster_id: str
     address: str
     main_data_port: int
-    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ..., proves_first: _Optional[bool] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., main_data_port: _Optional[int] = ...) -> None: ...
+    is_idle: bool
+    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ..., proves_first: _Optional[bool] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., main_data_port: _Optional[int] = ..., is_idle: _Optional[bool] = ...) -> None: ...
 
 class Sealed(_message.Message):
     __slots__ = ("body", "macs", "is_probe")
