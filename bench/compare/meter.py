@@ -34,6 +34,7 @@ BURST_WINDOW_S = 0.05
 STARTED_CORES = 0.5  # a new cluster that uses more is still starting
 IDLE_S, BRIEF_IDLE_S = 5.0, 2.0
 RESTING_AFTER_S = 70.0  # Holdfast's drives rest after a minute without use
+RESTING_S = 18.0  # a resting cluster works in bursts, up to 15 s apart
 BEFORE_CUT_S, CUT_S = 1.0, 22.0
 
 
@@ -110,7 +111,7 @@ class Meter:
     def measure(self, case: Case, seconds: float) -> Figures:
         """Raises ClusterFailed."""
         if case in (IDLE, RESTING):
-            return self._measure_idle()
+            return self._measure_idle(RESTING_S if case == RESTING else IDLE_S)
         with self._cluster.network.enter(CLIENT):
             try:
                 self._prepare(case)
@@ -124,9 +125,9 @@ class Meter:
                 raise ClusterFailed(f"{type(error).__name__}: {error}") from error
         return figures
 
-    def _measure_idle(self) -> Figures:
+    def _measure_idle(self, seconds: float) -> Figures:
         # Side by side, the same cluster is measured in every round.
-        usage = self._observe(IDLE_S) if self._bursts else self._idle
+        usage = self._observe(seconds) if self._bursts else self._idle
         return {"idle_percent": 100 * usage.cores, "errors": 0}
 
     def _read(self) -> Usage:
