@@ -15,6 +15,8 @@ def read_all(descriptor: int, views: list[memoryview], offset: int) -> int:
 
 def read_extents(descriptor: int, extents: list[tuple[int, memoryview]]) -> int:
     """Fills each (offset, buffer) in order, up to the first incomplete one. Returns the bytes read."""
+    if len(extents) == 1:
+        return read_all(descriptor, [extents[0][1]], extents[0][0])
     runs: list[tuple[int, list[memoryview]]] = []  # of adjacent extents
     ends: list[int] = []
     for offset, view in extents:

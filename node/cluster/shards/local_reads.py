@@ -49,8 +49,13 @@ async def read_local_range(
     try:
         reads = [(drive, span, slab, at) for drive, span, at in places]
         deadline = cluster.clock.monotonic() + MAX_CALL_S
-        async with asyncio.timeout(SHARD_READER_LAG_S):
-            spans = await read_spans(sources.drives, part.data_id, reads, (slab,), deadline)
+        reading = read_spans(sources.drives, part.data_id, reads, (slab,), deadline)
+        # asyncio.timeout costs several times as much.
+        timer = reading.get_loop().call_later(SHARD_READER_LAG_S, _time_out, reading)
+        try:
+            spans = await reading
+        finally:
+            timer.cancel()
         for (stripe, row, span, wanted), data in zip(blocks, spans, strict=True):
             if data is None or (payload := verify_span(data, span, part, row, stripe)) is None:
                 return None
@@ -59,3 +64,8 @@ async def read_local_range(
     finally:
         if len(chunks) < len(blocks):
             slab.release()
+
+
+def _time_out(reading: asyncio.Future[list[memoryview | None]]) -> None:
+    if not reading.done():
+        reading.set_exception(TimeoutError())

@@ -156,7 +156,8 @@ class ShardedObjectReader:
     async def close(self) -> None:
         """Releases all buffers, even while `chunks` is suspended because its consumer stopped early."""
         self._end()
-        self._stop_read_ahead()
+        if self._has_loan:
+            self._stop_read_ahead()
         self._on_client_block_done()
 
     async def _read_at_once(

@@ -7,7 +7,9 @@ shard format 1 a span is always the whole frame.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from erasure.frame import verify_pieces
@@ -53,13 +55,13 @@ def span_bytes(span: PieceSpan) -> int:
     return span.checksums_bytes + span.payload_bytes
 
 
-async def read_spans(
+def read_spans(
     drives: DriveDispatcher,
     data_id: bytes,
     reads: Sequence[SpanRead],
     slabs: Sequence[Slab],
     deadline: float,
-) -> list[memoryview | None]:
+) -> asyncio.Future[list[memoryview | None]]:
     """Reads with one operation per drive. Returns each span unverified, or None if it was not read completely."""
     extents: dict[bytes, list[tuple[int, int, int]]] = {}
     for drive, (_, _, offset, length, payload_offset, payload_bytes), slab, at in reads:
@@ -72,14 +74,20 @@ async def read_spans(
         (drive, drive_ops.encode(drive_ops.ShardRead(data_id, *own[0], tuple(own[1:]))))
         for drive, own in extents.items()
     ]
-    replies = await drives.submit_to_drives(
-        calls, tuple, operation="ShardRead", deadline=deadline, slabs=slabs
+    select = partial(_select_complete_spans, reads, extents)
+    return drives.submit_to_drives(
+        calls, select, operation="ShardRead", deadline=deadline, slabs=slabs
     )
-    # The checksums are not enough: a slab may still hold the same spans from an earlier read.
-    left = {
-        drive: reply.count if isinstance(reply, drive_ops.ByteCount) else 0
-        for drive, reply in zip(extents, map(drive_ops.decode_reply, replies), strict=True)
-    }
+
+
+def _select_complete_spans(
+    reads: Sequence[SpanRead], drives: Iterable[bytes], replies: Sequence[bytes]
+) -> list[memoryview | None]:
+    """The checksums are not enough: a slab may still hold the same spans from an earlier read."""
+    left = {}
+    for drive, encoded in zip(drives, replies, strict=True):
+        reply = drive_ops.decode_reply(encoded)
+        left[drive] = reply.count if isinstance(reply, drive_ops.ByteCount) else 0
     found: list[memoryview | None] = []
     for drive, span, slab, at in reads:
         size = span.checksums_bytes + span.payload_bytes

@@ -130,6 +130,13 @@ async def test_shard_file_lifecycle(kind: str, tmp_path: Path) -> None:
             assert await ask(op) == drive_ops.Done()
         assert await read(2, 10) == b"ad" + bytes(range(8))
         assert await read(100, 10) == bytes(range(96, 100))
+        # Extents: two adjacent ones, one after a gap, an incomplete one, and one that is not read any more.
+        more = ((6, 2, 2), (50, 3, 4), (102, 5, 7), (4, 1, 12))
+        extents = tuple((offset, length, slab.offset + at) for offset, length, at in more)
+        reply = await ask(drive_ops.ShardRead(DATA, 4, 2, slab.offset, extents))
+        assert reply == drive_ops.ByteCount(9)
+        assert bytes(slab.view[:13]) == bytes([0, 1, 2, 3, 46, 47, 48, 98, 99, 9, 10, 11, 12])
+        slab.view[:] = bytes(range(100))
         assert await ask(drive_ops.ShardCheck(DATA, 104)) == drive_ops.ByteCount(104)
         assert fault(await ask(drive_ops.ShardCheck(DATA, 103))) == "corrupt"
         assert fault(await ask(drive_ops.ShardCheck(DATA, 104, deep=True))) == "corrupt"
