@@ -15,7 +15,8 @@ from functools import partial
 
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.frame import Case, Figure, Sizes
-from chaos.http_client import S3Client
+from chaos.http_client import Response, S3Client
+from chaos.signer import Signer
 from node.base.limits import KIB, MIN_PART_BYTES
 from node.base.model.encryption import SEALS
 from node.base.protocol import record as records
@@ -31,22 +32,35 @@ SSE = {"x-amz-server-side-encryption": "AES256"}
 FIRST_READ = "first range after a restart"
 
 
+def send_presigned(
+    s3: S3Client, method: str, path: str, query: dict[str, str], body: bytes = b""
+) -> Response:
+    """A presigned URL carries x-amz headers in its query, which the client cannot sign otherwise."""
+    signer, (host, port) = Signer(s3.credentials.access_key, s3.credentials.secret_key), s3.endpoint
+    target = signer.presign(method, f"{host}:{port}", path, list(query.items()))
+    response = s3.connection.request(method, target, body=body)
+    if response.status != 200:
+        raise RuntimeError(f"{method} {path}: {response.status} {response.body!r}")
+    return response
+
+
 def upload_one_part(s3: S3Client, key: str, headers: dict[str, str]) -> str:
     """Returns the version id."""
     path, crc = f"/{BUCKET}/{key}", base64.b64encode(zlib.crc32(PART).to_bytes(4, "big")).decode()
-    headers = headers | {"x-amz-checksum-algorithm": "CRC32"}
-    created = s3.request("POST", path, [("uploads", "")], headers=headers).body.decode()
-    upload = [("uploadId", re.findall("<UploadId>(.*?)<", created)[0])]
-    query, headers = [*upload, ("partNumber", "1")], {"x-amz-checksum-crc32": crc}
-    etag = s3.request("PUT", path, query, PART, headers=headers).headers["etag"]
+    query = headers | {"uploads": "", "x-amz-checksum-algorithm": "CRC32"}
+    created = send_presigned(s3, "POST", path, query).body.decode()
+    upload = {"uploadId": re.findall("<UploadId>(.*?)<", created)[0]}
+    query = upload | {"partNumber": "1", "x-amz-checksum-crc32": crc}
+    etag = send_presigned(s3, "PUT", path, query, PART).headers["etag"]
     part = f"<PartNumber>1</PartNumber><ETag>{etag}</ETag><ChecksumCRC32>{crc}</ChecksumCRC32>"
     body = f"<CompleteMultipartUpload><Part>{part}</Part></CompleteMultipartUpload>".encode()
-    return s3.request_expecting_status("POST", path, upload, body).headers["x-amz-version-id"]
+    return send_presigned(s3, "POST", path, upload, body).headers["x-amz-version-id"]
 
 
-def repeat_part(count: int, record: Record) -> Record:
+def repeat_part(count: int, record: Record, *, is_encrypted: bool) -> Record:
     (part,), system = record.parts, dict(record.system)
-    if SEALS in system:
+    assert part.checksums
+    if is_encrypted:
         system[SEALS] = base64.b64encode(count * base64.b64decode(system[SEALS])).decode()
     parts = tuple(records.replace(part, number=number + 1) for number in range(count))
     return records.replace(record, size=count * part.size, parts=parts, system=system)
@@ -87,7 +101,9 @@ def measure_ratios(nodes: int, drives: int, many: int) -> dict[str, float]:
         with cluster.fill() as filler:
             for name, count in counts.items():
                 for key in (name, f"sse-{name}"):
-                    filler.edit_record(BUCKET, key, partial(repeat_part, count))
+                    filler.edit_record(
+                        BUCKET, key, partial(repeat_part, count, is_encrypted=key != name)
+                    )
         with cluster.connect() as s3:
             requests: dict[str, Callable[[str], object]] = {
                 "range": lambda name: get_range(s3, name, counts[name]),
