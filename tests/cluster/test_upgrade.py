@@ -167,6 +167,7 @@ def test_layout_starts_under_load_beside_0_3_and_0_2_then_refuses_the_drives() -
         world.until(lambda: not upgrade_status(world)["layout_blockers"], "all nodes at level 7")
         world.command("upgrade", "finalize", "--yes")
         assert upgrade_status(world)["layout"] == "started"
+        assert upgrade_status(world)["piece_checksums"] == "off"
         exchange(world, 2, 3, "finalized")
         stop_and_verify(world, ledger)
 
@@ -238,7 +239,7 @@ def upgrade_status(world: DevCluster) -> Any:
 
 def can_finalize(world: DevCluster) -> bool:
     status = upgrade_status(world)
-    return not status["blockers"] and not status["layout_blockers"]
+    return not any(status[f"{step}blockers"] for step in ("", "layout_", "piece_checksum_"))
 
 
 def read_files(drive: Path) -> dict[Path, bytes]:
@@ -322,15 +323,16 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) ->
 
         # Upgrading every node is not enough to change the format.
         restart_all(world, ROOT)
-        world.until(lambda: can_finalize(world), "all nodes to be at level 7")
+        world.until(lambda: can_finalize(world), "all nodes to be at level 8")
         bodies |= write_small_objects(world, "upgraded")
         assert upgrade_status(world)["finalized"] is (commit not in BUILDS_OF_0_1)
         restart_all(world, released)
         assert_readable(world, 2, bodies)
 
         restart_all(world, ROOT)
-        world.until(lambda: can_finalize(world), "all nodes to be at level 7")
+        world.until(lambda: can_finalize(world), "all nodes to be at level 8")
         world.command("upgrade", "finalize", "--yes")
+        assert upgrade_status(world)["piece_checksums"] == "started"
         bodies |= write_small_objects(world, "converting")
         world.until(lambda: upgrade_status(world)["converted_drives"] == 4, "the conversion")
         assert_readable(world, 3, bodies)
@@ -342,7 +344,7 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) ->
         assert any(file.parent.name == "segments" and data for file, data in before.items())
         world.programs[4] = released
         world.start(4)
-        world.until(lambda: "version 4" in world.log(4), "the released version to refuse")
+        world.until(lambda: "version 5" in world.log(4), "the released version to refuse")
         assert not world.ready(4, "ready")
         world.wait_ready(1, 2, 3)
         assert world.stop(4) == 0

@@ -1,4 +1,4 @@
-"""A new cluster uses segment files and the stored layout, and an upgraded one only after the operator finalizes it."""
+"""A new cluster has every step of `upgrade finalize`, and an upgraded one only after the operator takes it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from node.base.config.feature_levels import LAYOUT, NEWEST
 from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
-from node.cluster.drives.format_file import ClusterLayout
+from node.cluster.drives.format_file import ClusterLayout, StepState
 from tests.sim.drive import SimDrive
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -68,7 +68,9 @@ def test_new_cluster_uses_segments_before_its_first_write() -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
         assert upgrade.switched == DRIVES and not upgrade.written_before_switch
-        assert (await upgrade.request("GET", "/upgrade", node=3))[1]["finalized"] is True
+        _, status = await upgrade.request("GET", "/upgrade", node=3)
+        assert (status["finalized"], status["piece_checksums"]) == (True, "started")
+        assert list_users(world) == set(NODES) and read_versions(world) == {5}
 
     run(scenario)
 
@@ -143,7 +145,7 @@ async def start_without_layout(world: SimulatedCluster) -> Upgrade:
     await world.start()
     assert (await world.client.request(1, "PUT", "/bucket")).status == 200
     assert (await world.client.request(1, "PUT", "/bucket/key", body=b"old")).status == 200
-    await upgrade.restart(1, level=LAYOUT)  # test_sim_piece_checksums.py has the third step
+    await upgrade.restart(1, level=LAYOUT)  # the third step has its own tests
     _, status = await upgrade.request("GET", "/upgrade")
     assert (status["finalized"], status["layout"], status["layout_blockers"]) == (True, "off", [])
     return upgrade
@@ -256,3 +258,169 @@ def test_first_layout_includes_a_drive_replacement_in_progress() -> None:
         assert (layout.revision, layout.sets[0].view) == (1, 1)
 
     run(scenario)
+
+
+# ---- piece checksums ---------------------------------------------------------------------------------
+def read_version(drive: SimDrive) -> int:
+    return json.loads(bytes(drive.disk.file(f"{drive.path}/format.json").data))["version"]
+
+
+def read_versions(world: SimulatedCluster) -> set[int]:
+    return {read_version(drive) for box in world.boxes.values() for drive in box.drives}
+
+
+def list_users(world: SimulatedCluster) -> set[int]:
+    """Returns the nodes that would write shard format 2."""
+    engines = {n: box.node.engine for n, box in world.boxes.items() if box.node}
+    return {n for n, engine in engines.items() if engine and engine.cluster.uses_piece_checksums}
+
+
+async def wait_for_piece_checksums(world: SimulatedCluster) -> None:
+    await world.until(lambda: list_users(world) == set(world.boxes), 60)
+    await world.wait_healthy(90)
+    assert read_versions(world) == {5}
+    assert (await world.client.request(1, "GET", "/bucket/key")).body == b"old"
+
+
+async def start_at_level(world: SimulatedCluster, level: int = LAYOUT) -> Upgrade:
+    """Leaves a cluster that was created at `level` with every node at the newest."""
+    upgrade = Upgrade(world, {1: level})
+    await world.start()
+    assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+    assert (await world.client.request(1, "PUT", "/bucket/key", body=b"old")).status == 200
+    await upgrade.restart(1)
+    assert not list_users(world) and 5 not in read_versions(world)
+    return upgrade
+
+
+@pytest.mark.system
+def test_piece_checksums_wait_for_every_node_start_once_and_spread() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        upgrade = await start_at_level(world)
+        await upgrade.restart(3, level=LAYOUT)
+        status, held = await upgrade.finalize()
+        assert (status, held["layout"], held["piece_checksums"]) == (200, "started", "off")
+        assert held["piece_checksum_blockers"] == ["node3:9002 runs at feature level 7"]
+        await upgrade.restart(3)
+        world.power_off(4)
+        await asyncio.sleep(5)
+        status, refusal = await upgrade.finalize()
+        assert status == 400 and "node4:9002 is offline" in refusal["message"]
+        assert read_versions(world) == {4}
+        world.power_on(4)
+        await world.wait_healthy(60)
+
+        revision = bootstrap(world, 1).cluster.revision
+        requests = (upgrade.request("POST", "/upgrade/finalize", node) for node in (1, 3))
+        for status, after in (*await asyncio.gather(*requests), await upgrade.finalize()):
+            assert (status, after["piece_checksums"]) == (200, "started")
+        await wait_for_piece_checksums(world)
+        assert bootstrap(world, 1).cluster.revision == revision + 2
+
+        # A node that is held below the step follows it, also on an empty drive. So does a new node.
+        world.power_off(2)
+        world.drive(2, 1).wipe()
+        upgrade.levels[2] = LAYOUT
+        world.power_on(2)
+        await world.wait_healthy(90)
+        await world.join(world.add_machine(drives=1))
+        await wait_for_piece_checksums(world)
+        notices = (await upgrade.request("GET", "/cluster"))[1]["notices"]
+        assert any("level 8, so a downgrade is no longer possible" in each for each in notices)
+
+    run(scenario)
+
+
+@pytest.mark.full
+def test_one_command_takes_all_three_steps() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        status, after = await (await start_at_level(world, 4)).finalize()
+        assert (status, after["finalized"]) == (200, True)
+        assert after["layout"] == after["piece_checksums"] == "started"
+        await wait_for_piece_checksums(world)
+
+    assert simulate(scenario, seed=1, nodes=2, drives=1, console=True).anomalies == []
+
+
+@pytest.mark.system
+def test_piece_checksums_wait_for_a_node_that_missed_the_first_revision() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        upgrade = await start_at_level(world)
+        world.power_off(3)
+        assert (await upgrade.finalize())[0] == 503  # before heartbeats show it
+        await asyncio.sleep(20)
+        _, status = await upgrade.request("GET", "/upgrade")
+        assert status["piece_checksums"] == "starting" and not list_users(world)
+        assert status["piece_checksum_blockers"] == ["node3:9002 is offline"]
+        world.power_on(3)
+        await wait_for_piece_checksums(world)
+
+    assert simulate(scenario, seed=1, nodes=3, drives=1, console=True).anomalies == []
+
+
+@pytest.mark.parametrize(
+    ("nodes", "writes"),
+    [
+        pytest.param(n, w, marks=() if (n, w) == (2, 4) else pytest.mark.full)
+        for n in (1, 2, 3)
+        for w in range(1, 6 * n + 1)
+    ],
+)
+def test_no_node_uses_piece_checksums_while_0_3_could_open_a_drive(nodes: int, writes: int) -> None:
+    """The power fails at each write of the two revisions."""
+
+    async def scenario(world: SimulatedCluster) -> None:
+        upgrade = await start_at_level(world)
+        count, is_due = itertools.count(1), asyncio.Event()
+
+        def check_write(_node: int, _drive: SimDrive, frame: bytes) -> None:
+            if list_users(world) and read_versions(world) != {5}:
+                world.add_anomaly("piece checksums are in use beside an old format.json")
+            op = drive_ops.decode_op(frame[16:])
+            if (
+                isinstance(op, drive_ops.FormatWrite | drive_ops.VotesWrite)
+                and next(count) == writes
+            ):
+                is_due.set()
+
+        world.on_drive_op = check_write
+        request = asyncio.ensure_future(upgrade.finalize())
+        await asyncio.wait_for(is_due.wait(), 10)
+        request.cancel()
+        was_in_use = bool(list_users(world))
+        for node in world.boxes:
+            world.power_off(node)
+        for node in world.boxes:
+            world.power_on(node)
+        await world.wait_healthy(90)
+        await asyncio.sleep(10)  # until an abandoned ballot is finished
+        if bootstrap(world, 1).cluster.piece_checksums is StepState.OFF:
+            assert not was_in_use and read_versions(world) == {4}
+            assert (await upgrade.finalize())[0] == 200
+        await wait_for_piece_checksums(world)
+
+    assert simulate(scenario, seed=writes, nodes=nodes, drives=1, console=True).anomalies == []
+
+
+@pytest.mark.system
+def test_drive_that_missed_piece_checksums_stores_them_before_it_serves() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        upgrade = await start_at_level(world)
+        world.power_off(1)
+        (late := world.drive(1, 4)).start_delay_s = 30
+        world.power_on(1)
+        await world.until(world.all_serving, 20)
+        assert (await upgrade.finalize())[0] == 200
+        assert list_users(world) == {1} and read_version(late) == 4
+
+        def check_admission(_node: int, drive: SimDrive, frame: bytes) -> None:
+            op = drive_ops.decode_op(frame[16:])
+            if isinstance(op, drive_ops.StoreWatermarks) and op.pass_rollback_check:
+                admitted.append((drive, read_version(drive)))
+
+        admitted: list[tuple[SimDrive, int]] = []
+        world.on_drive_op, late.start_delay_s = check_admission, 0
+        await wait_for_piece_checksums(world)
+        assert admitted == [(late, 5)]
+
+    assert simulate(scenario, seed=1, nodes=1, drives=4, console=True).anomalies == []

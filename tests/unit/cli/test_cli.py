@@ -892,6 +892,19 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
         assert (code, methods) == (expected, ["GET"]) and blocker in output
         assert "is finalized" not in output
 
+    # After 0.3.0, only the shard format is left. A node of that release knows no such step.
+    released = models.Upgrade(finalized=True, layout="started")
+    code, output, methods = finalize(released)
+    assert (code, methods) == (0, ["GET"]) and "nothing to do" in output
+    due = released.model_copy(update={"piece_checksums": "off"})
+    code, output, methods = finalize(due)
+    assert (code, methods) == (1, ["GET"]) and "0.3.0" in output and "--yes" in output
+    for blocker, expected in (("n:1 runs at feature level 7", 0), ("n:1 is offline", 1)):
+        held = due.model_copy(update={"piece_checksum_blockers": (blocker,)})
+        code, output, methods = finalize(held)
+        assert (code, methods) == (expected, ["GET"]) and blocker in output
+        assert "is finalized" not in output
+
 
 def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
     known = {**DRIVE, "free_bytes": 0, "total_bytes": 8192, "live_bytes": 1024}

@@ -42,6 +42,7 @@ GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
 GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
 GOLDEN_4: dict[str, Any] = json.loads((DIRECTORY / "format-4.json").read_text())
+GOLDEN_5: dict[str, Any] = json.loads((DIRECTORY / "format-5.json").read_text())
 GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
 GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
 GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
@@ -277,6 +278,14 @@ def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
     folder_files.check_format_version(text)
 
 
+def test_format_json_version_5_says_that_new_parts_have_piece_checksums() -> None:
+    text = GOLDEN_5["format_json"].encode()
+    value = decode_format(text)
+    assert value.piece_checksums == "started" and encode_format(value) == text
+    assert decode_format(GOLDEN_4["format_json"].encode()).piece_checksums == "off"
+    folder_files.check_format_version(text)
+
+
 def test_votes_round_trip_and_bit_flips_are_detected() -> None:
     stored = bytes.fromhex(GOLDEN_4["votes"])
     record = decode_record(stored)
@@ -287,7 +296,7 @@ def test_votes_round_trip_and_bit_flips_are_detected() -> None:
 
 
 def test_format_json_migrations_preserve_ids_and_sets() -> None:
-    for golden in (GOLDEN, GOLDEN_2, GOLDEN_3, GOLDEN_4):
+    for golden in (GOLDEN, GOLDEN_2, GOLDEN_3, GOLDEN_4, GOLDEN_5):
         stored = json.loads(golden["format_json"])
         before = json.dumps(stored)
         newest = upgrade_format(stored)

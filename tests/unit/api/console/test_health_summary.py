@@ -142,3 +142,6 @@ def test_saturated_drives_and_an_open_upgrade_are_noted_but_do_not_degrade() -> 
     load, upgrade = summary.notes
     assert "1 of 2 drives" in load and "2.5 s" in load and "upgrade finalize" in upgrade
     assert summarize(healthy_status()).notes == ()
+    due = models.Upgrade(finalized=True, layout="started", piece_checksums="off")
+    (note,) = summarize(healthy_status().model_copy(update={"upgrade": due})).notes
+    assert "upgrade finalize" in note and "0.3.0" in note

@@ -407,8 +407,10 @@ async def test_damaged_format_file_marks_the_drive_foreign() -> None:
         assert world.content["node1:9002", 0] == damaged
 
 
-@pytest.mark.parametrize(("peer", "own", "version"), [(5, 5, 3), (3, 5, 1), (5, 4, 1)])
-async def test_new_cluster_uses_segments_only_if_every_node_supports_them(
+@pytest.mark.parametrize(
+    ("peer", "own", "version"), [(5, 5, 3), (3, 5, 1), (5, 4, 1), (8, 8, 5), (7, 8, 4), (8, 7, 4)]
+)
+async def test_new_cluster_has_only_the_formats_that_every_node_supports(
     peer: int, own: int, version: int
 ) -> None:
     world = BootstrapCluster()
@@ -418,7 +420,7 @@ async def test_new_cluster_uses_segments_only_if_every_node_supports_them(
     await clock.wait_for_sleeps(2)
     assert bootstrap.waiting_for == ("node3:9002: has sent no heartbeat yet",) and not world.writes
     world.levels["node3:9002"] = peer
-    assert (await running).uses_segments == (version == 3)
+    assert (await running).uses_segments == (version >= 3)
     assert {json.loads(data)["version"] for data in world.content.values()} == {version}
 
 
