@@ -12,7 +12,7 @@ from node.base.config.settings import Settings
 from node.base.errors import HoldfastError, Unavailable
 from node.base.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.drives.format_file import FormatError
+from node.cluster.drives.format_file import ClusterLayout, FormatError, StepState
 from node.cluster.drives.monitored_drive import DriveBinding, DriveProcessClient
 from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
 from node.cluster.rpc.client import PeerClient
@@ -160,6 +160,9 @@ class ProcessCore:
         self.inbound.set_peers(table.peers)
         self.membership.set_peers(table)
         self.guard.pacer.set_has_peers(bool(table.peers))
+
+    def refuse_callers_too_old_for(self, cluster: ClusterLayout) -> None:
+        self.inbound.requires_piece_checksums = cluster.piece_checksums is not StepState.OFF
 
     @property
     def node_names(self) -> tuple[str, ...]:

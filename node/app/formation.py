@@ -76,10 +76,12 @@ class ClusterFormation:
             members=core.membership,
             drives=core.dispatcher,
             exchange_handshakes=self.shake_hands,
-            agreement=self.agreement,
+            choose_first_layout=self.agreement.choose_first_layout,
+            change_layout=lambda edit, deadline: self.agreement.change(edit, deadline=deadline),
             clock=core.clock,
             log=get_logger("holdfast.upgrade"),
         )
+        self.bootstrap.add_format_listener(lambda found, _: core.refuse_callers_too_old_for(found))
         core.membership.find_peer_refusal = self.upgrade.find_peer_refusal
 
     def _list_vote_drives(self) -> dict[str, int]:

@@ -205,6 +205,7 @@ class Worker:
     def _on_cluster_format_update(self, payload: bytes) -> bytes:
         self._format = update = messages.decode_format_update(payload)
         self._cluster = cluster = decode_format(update.format)
+        self.core.refuse_callers_too_old_for(cluster)
         self._format_known.set()
         if update.bindings:
             self.core.bind_drives(update.bindings)

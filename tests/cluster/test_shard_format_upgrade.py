@@ -19,6 +19,7 @@ from .snapshots import result_or_code
 pytestmark = pytest.mark.timeout(600)
 KIB, MIB = 1 << 10, 1 << 20
 BUCKET = "data"
+REFUSED = "was started with 0.3.0"
 
 
 class Objects:
@@ -71,6 +72,10 @@ def list_formats(shards: dict[Path, bytes]) -> set[int]:
 
 def upgrade_status(world: DevCluster) -> Any:
     return json.loads(world.command("upgrade", "status", "--json"))
+
+
+def read_status(world: DevCluster) -> str:
+    return " ".join(world.run("status").stdout.split())
 
 
 def restart(world: DevCluster, node: int, program: Path, **settings: str) -> None:
@@ -173,8 +178,8 @@ def test_cluster_finalizes_after_its_last_node_and_then_excludes_0_3(tmp_path: P
             before, logged = read_files(drive, "shards/**/*"), len(world.log(4))
             world.start(4)
             world.wait_ready(4, what="live")
-            world.until(lambda: "version 5" in world.log(4)[logged:], "the reason")  # noqa: B023
-            world.until(lambda: "started with 0.3.0" in world.run("status").stdout, "the problem")
+            world.until(lambda: REFUSED in world.log(4)[logged:], "the reason")  # noqa: B023
+            world.until(lambda: REFUSED in read_status(world), "the problem")
             objects.put(f"beside-{name}")
             objects.verify(2)
             refusal = result_or_code(world.client(4).get_object, Bucket=BUCKET, Key="released")
@@ -194,5 +199,5 @@ def test_cluster_finalizes_after_its_last_node_and_then_excludes_0_3(tmp_path: P
         world.wait_repaired()
         rebuilt = read_files(drive, "shards/**/*").values()
         assert {data for file, data in shards.items() if drive in file.parents} <= set(rebuilt)
-        assert "0.3.0" not in world.run("status").stdout
+        assert REFUSED not in read_status(world)
         objects.verify(4)

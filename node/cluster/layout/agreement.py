@@ -35,6 +35,7 @@ from node.cluster.layout.responses import collect
 from node.cluster.layout.size_limit import check_layout_size
 from node.cluster.layout.vote_files import VoteFiles
 from node.cluster.layout.voting_rules import Ballot, Votes
+from node.cluster.state.upgrade import FINALIZING_CONTINUES
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
 
@@ -43,10 +44,6 @@ ROUND_S = 6.0  # exceeds the timeout of a drive's write
 ANNOUNCE_S = 1.0
 QUORUM_WAIT_S = 3.0  # for nodes that are just connecting
 ABANDONED_S = 3.0  # a ballot without progress for one to two times as long is finished by a voter
-FINALIZING_CONTINUES = (
-    "finalizing has begun, and ends automatically when every node is online: see "
-    "`holdfast upgrade status`"
-)
 _QUORUM_RETRY_S = 0.3
 _MIN_BACKOFF_S = 0.02
 _MAX_BACKOFF_S = 2.0

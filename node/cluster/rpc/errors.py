@@ -44,6 +44,14 @@ def too_old_error(peer: str) -> PeerRefused:
     )
 
 
+def old_shard_format_error(peer: str) -> PeerRefused:
+    return PeerRefused(
+        TOO_OLD,
+        f"{peer} was started with 0.3.0, which cannot read the shard format of this finalized cluster, "
+        "and counts as offline",
+    )
+
+
 _NEED_ARGUMENTS = (
     errors.DriveFailed,
     errors.CodedError,

@@ -380,6 +380,7 @@ class PeerLink:
             lane=self.lane,
             address="" if self.own_address == self._me.node else self.own_address,
             nonce=self._rng.bytes(auth.NONCE_BYTES),
+            reads_piece_checksums=True,
         )
         hello.proofs.extend(auth.build_hello_proofs(self._me.keys, hello))
         await stream.send(hello.SerializeToString())

@@ -36,6 +36,7 @@ from node.cluster.rpc.errors import (
     WRONG_TARGET,
     PeerRefused,
     encode_error,
+    old_shard_format_error,
     too_old_error,
     wrong_address_error,
 )
@@ -105,6 +106,7 @@ class PeerServer:
         self.on_peer_activity = on_life
         self.pacer = pacer or IdlePacer(clock)
         self.refused: dict[str, int] = {}  # rejected callers, by reason
+        self.requires_piece_checksums = False  # of callers (node.cluster.state.upgrade)
         self._peers = {peer: peer for peer in peers}  # addresses by id
         self._upload = upload
         self._download = download
@@ -226,6 +228,8 @@ class PeerServer:
             raise wrong_address_error(hello.node, claimed, self._peers[hello.node])
         if not hello.proofs:
             raise too_old_error(hello.node)
+        if self.requires_piece_checksums and not hello.reads_piece_checksums:
+            raise old_shard_format_error(hello.node)
 
     def _stale_incarnation_error(self, node: str) -> PeerRefused:
         current = self.incarnations.highest_seen(node)

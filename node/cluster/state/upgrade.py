@@ -31,11 +31,10 @@ from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.drives.format_file import ClusterLayout, StepState
+from node.cluster.drives.format_file import ClusterLayout, LayoutEdit, StepState
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import find_node_replacements
-from node.cluster.layout.agreement import FINALIZING_CONTINUES, LayoutAgreement
-from node.cluster.rpc.errors import TOO_OLD, PeerRefused
+from node.cluster.rpc.errors import PeerRefused, old_shard_format_error
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.heartbeat_fields import FORMAT, LEVEL, REVISION
 from node.cluster.state.membership import Membership
@@ -45,6 +44,10 @@ from node.runtime.observe.problems import CODES, Problem, make_problem
 
 ExcludeCommands = Callable[[float], AbstractAsyncContextManager[object]]
 
+FINALIZING_CONTINUES = (
+    "finalizing has begun, and ends automatically when every node is online: see "
+    "`holdfast upgrade status`"
+)
 _REMEDY = CODES["UpgradeIncomplete"].remedy
 _POLL_S = 0.1
 _AGREEMENT_TIMEOUT_S = 8.0
@@ -61,7 +64,8 @@ class UpgradeFinalizer:
         members: Membership,
         drives: DriveDispatcher,
         exchange_handshakes: Callable[[str, float], Awaitable[object]],
-        agreement: LayoutAgreement,
+        choose_first_layout: Callable[[float], Awaitable[object]],
+        change_layout: Callable[[LayoutEdit, float], Awaitable[object]],
         clock: Clock,
         log: Log,
     ) -> None:
@@ -70,7 +74,8 @@ class UpgradeFinalizer:
         self._members = members
         self._drives = drives
         self._exchange_handshakes = exchange_handshakes
-        self._agreement = agreement
+        self._choose_first_layout = choose_first_layout
+        self._change_layout = change_layout
         self._clock = clock
         self._log = log
         self._switching: set[int] = set()  # indexes of drives with an outstanding request
@@ -118,7 +123,8 @@ class UpgradeFinalizer:
         problems = []
         for node, level in self._get_levels_by_node().items():
             if node in self._refused:
-                problems.append(make_problem("UpgradeIncomplete", "", _describe_old_node(node)))
+                summary = str(old_shard_format_error(node))
+                problems.append(make_problem("UpgradeIncomplete", "", summary))
             elif level is not None and level < self._format_level:
                 summary = _describe_held_node(node, level, self._format_level)
                 problems.append(make_problem("UpgradeIncomplete", "", summary))
@@ -148,11 +154,11 @@ class UpgradeFinalizer:
         if FORMAT in values or self._piece_checksums is StepState.OFF:
             self._refused.discard(peer)
             return None
-        reason = _describe_old_node(peer)
+        refusal = old_shard_format_error(peer)
         if peer not in self._refused:
             self._refused.add(peer)
-            self._log.warning("peer refused", reason=reason, remedy=_REMEDY)
-        return PeerRefused(TOO_OLD, f"{reason}: {_REMEDY}")
+            self._log.warning("peer refused", reason=str(refusal), remedy=_REMEDY)
+        return refusal
 
     def _get_levels_by_node(self) -> dict[str, int | None]:
         """Returns each node's feature level, or None if it is offline: it may return with another version."""
@@ -183,7 +189,7 @@ class UpgradeFinalizer:
 
     async def _start_piece_checksums(self, deadline: float) -> None:
         self._require_level(PIECE_CHECKSUMS)
-        await self._agreement.change(_begin_piece_checksums, deadline=deadline)
+        await self._change_layout(_begin_piece_checksums, deadline)
         give_up_at = deadline - BOOTSTRAP_TIMEOUT_S  # leaves time for the second revision
         while not self._may_end_piece_checksums():
             if self._piece_checksums is StepState.STARTED:
@@ -210,8 +216,7 @@ class UpgradeFinalizer:
         return is_stored and self._bootstrap.is_format_stored
 
     async def _end_piece_checksums(self, deadline: float) -> None:
-        edit = partial(replace, piece_checksums=StepState.STARTED)
-        await self._agreement.change(edit, deadline=deadline)
+        await self._change_layout(partial(replace, piece_checksums=StepState.STARTED), deadline)
         self._log.info("upgrade finalized", feature_level=PIECE_CHECKSUMS)
 
     async def _start_layout(self, exclude_pool_commands: ExcludeCommands, deadline: float) -> None:
@@ -221,7 +226,7 @@ class UpgradeFinalizer:
             if (cluster := self._bootstrap.cluster) and not cluster.voters:
                 starting = replace(cluster, uses_segments=True, voters=cluster.lock_servers)
                 self._bootstrap.merge_peer_format(starting)
-            await self._agreement.choose_first_layout(deadline)
+            await self._choose_first_layout(deadline)
         self._log.info("upgrade finalized", feature_level=LAYOUT)
         self.switch_local_drives()
 
@@ -297,10 +302,6 @@ def _begin_piece_checksums(layout: ClusterLayout) -> ClusterLayout:
     if layout.piece_checksums is not StepState.OFF:
         return layout
     return replace(layout, piece_checksums=StepState.STARTING)
-
-
-def _describe_old_node(node: str) -> str:
-    return f"{node} counts as offline, because it was started with 0.3.0, which cannot read the shard format"
 
 
 def _describe_held_node(node: str, level: int, format_level: int) -> str:

@@ -11,7 +11,7 @@ class Raw(_message.Message):
     def __init__(self) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs", "address")
+    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs", "address", "reads_piece_checksums")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class Hello(_message.Message):
     NONCE_FIELD_NUMBER: _ClassVar[int]
     PROOFS_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    READS_PIECE_CHECKSUMS_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     node: str
     target: str
@@ -28,7 +29,8 @@ class Hello(_message.Message):
     nonce: bytes
     proofs: _containers.RepeatedScalarFieldContainer[bytes]
     address: str
-    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ..., address: _Optional[str] = ...) -> None: ...
+    reads_piece_checksums: bool
+    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ..., address: _Optional[str] = ..., reads_piece_checksums: _Optional[bool] = ...) -> None: ...
 
 class Challenge(_message.Message):
     __slots__ = ("node", "incarnation", "nonce", "session", "proofs", "error", "detail", "proves_first")
