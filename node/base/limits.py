@@ -122,7 +122,7 @@ GROUP_LOCK_S = 2.0  # wait for a batch's locks before the batch is split in half
 PEER_FRAME_BYTES = 1 * MIB + 4 * KIB  # 1 MiB of shard data plus checksums
 BACKGROUND_TICK_S = 0.1  # background work is aligned to multiples of this
 SLOW_BACKGROUND_TICK_S = 0.5  # or of this, if its interval is about as long or longer
-PEER_MAX_MESSAGE_BYTES = 16 * MIB
+PEER_MAX_MESSAGE_BYTES = 17 * MIB  # the largest record (2.03 MiB) from each of eight drives
 PEER_QUEUE_FRAMES = 8192
 PEER_STREAM_AHEAD_BYTES = 1 * MIB  # received but unread data per stream
 # A peer relays at its client's speed, so a download may stall slightly longer than a client may.

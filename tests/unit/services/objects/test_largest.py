@@ -7,6 +7,7 @@ import base64
 
 import pytest
 
+from erasure.geometry import MAX_SET_DRIVES
 from erasure.stripe import StripeLayout
 from node.api.s3.messages.xml_bodies import parse_completed_parts
 from node.base.limits import (
@@ -19,6 +20,7 @@ from node.base.limits import (
     MAX_PUT_BYTES,
     MAX_XML_BYTES,
     MIB,
+    PEER_MAX_MESSAGE_BYTES,
     SCAN_PAGE_BYTES,
 )
 from node.base.model.checksums import ALGORITHMS, combine_part_checksums
@@ -59,10 +61,11 @@ def largest() -> Record:
     )
 
 
-def test_record_is_about_the_size_of_a_scan_page() -> None:
-    """A page always has room for one record. The allowance is for the piece size of each part."""
+def test_scan_pages_of_a_peer_fit_into_one_message() -> None:
+    """A page is one record or at most SCAN_PAGE_BYTES. Each of two nodes may have half of a set's drives."""
     data = records.encode(largest())
-    assert len(data) < SCAN_PAGE_BYTES + 3 * MAX_PARTS
+    page_bytes = max(len(data), SCAN_PAGE_BYTES) + 8 * KIB  # with the key and the envelope
+    assert MAX_SET_DRIVES // 2 * page_bytes < PEER_MAX_MESSAGE_BYTES
     assert (
         records.decode(data).size == records.decode_usage_contribution(data)[1] == MAX_OBJECT_BYTES
     )
