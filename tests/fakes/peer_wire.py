@@ -37,5 +37,6 @@ def grpc_call(number, method, message=b"", length=None, encoding="identity"):
 def hello(node, target, incarnation, proofs=()):
     """Returns a Hello. Without `proofs`, it is that of a node before version 0.3.0."""
     return pb.Hello(
-        protocol=1, node=node, target=target, incarnation=incarnation, lane="fast", nonce=bytes(16), proofs=proofs
+        protocol=1, node=node, target=target, incarnation=incarnation, lane="fast", nonce=bytes(16), proofs=proofs,
+        reads_piece_checksums=True,
     )  # fmt: skip

@@ -17,7 +17,7 @@ from node.base.config.declarations import OPTIONS
 from node.base.config.options import Scope
 from node.base.config.sources import resolve_settings
 from node.base.errors import ClientError, ConfigError, OutcomeUnknown, Unavailable
-from node.cluster.drives.format_file import BootstrapState, encode_format
+from node.cluster.drives.format_file import BootstrapState, StepState, encode_format
 from tests.servers.process import free_port
 from tests.unit.app.joining.inviting import InvitingNode, join, make_layout
 from tests.unit.app.launching import OWN, serve, server, snapshot
@@ -107,6 +107,13 @@ def test_scope_decides_what_is_copied_and_refused(option):
     assert "ours" not in str(select_inheritance(ours, own_value))
     assert bool(list_conflicts(ours, "strict", own_value)) == (option.scope is Scope.EQUAL)
     assert bool(list_conflicts(ours, "strict", {})) == option.on_every_node
+
+
+async def test_held_node_admits_no_node_that_is_too_old_for_the_shard_format():
+    async with InvitingNode(serve("first", HOLDFAST_FEATURE_LEVEL="7")) as first:
+        first.cluster = replace(first.cluster, piece_checksums=StepState.STARTING)
+        with pytest.raises(ConfigError, match="feature level 7, but the cluster needs 8"):
+            await join(await first.invite(), "a", HOLDFAST_FEATURE_LEVEL="7")
 
 
 async def test_refusal_names_its_cause_and_changes_nothing(first):
