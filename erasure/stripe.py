@@ -94,8 +94,10 @@ class StripeLayout:
 
     def stripe_start(self, stripe: int) -> int:
         """Returns the object offset of a stripe's first data byte."""
-        self._check_stripe_index(stripe)
-        return stripe * self.stripe_data_bytes
+        origin = stripe * self.stripe_data_bytes
+        if not 0 <= origin < self.size_bytes:
+            raise LayoutError(f"stripe {stripe} of {self.stripes}")
+        return origin
 
     def stripe_bytes(self, stripe: int) -> int:
         return min(self.stripe_data_bytes, self.size_bytes - self.stripe_start(stripe))
@@ -104,7 +106,7 @@ class StripeLayout:
         """Returns the payload length of each of a stripe's n blocks, which is the length of its rows."""
         if 0 < (stripe + 1) * self.stripe_data_bytes < self.size_bytes:
             return self.full_block_bytes
-        return -(-self.stripe_bytes(stripe) // self.k)
+        return -(-(self.size_bytes - self.stripe_start(stripe)) // self.k)
 
     def checksum_bytes(self, stripe: int) -> int:
         """Returns the length of a frame's checksums, which is the offset of the payload in the frame."""
@@ -115,8 +117,15 @@ class StripeLayout:
         return checksum_bytes_of_block(block, self.piece_bytes) + block
 
     def frame_offset(self, stripe: int) -> int:
-        self._check_stripe_index(stripe)
+        if not self.stripe_start(stripe):
+            return HEADER_BYTES
         return HEADER_BYTES + stripe * self.full_frame_bytes
+
+    def frame_span(self, stripe: int) -> PieceSpan:
+        """Returns all pieces of a block."""
+        block, frame = self.block_bytes(stripe), self.frame_offset(stripe)
+        checksums = checksum_bytes_of_block(block, self.piece_bytes)
+        return PieceSpan(0, 0, frame, checksums, frame + checksums, block)
 
     def piece_span(self, stripe: int, start: int, end: int) -> PieceSpan:
         """Returns the fewest pieces that cover bytes [start, end) of a block. In format 1 the block is one piece."""
@@ -154,18 +163,13 @@ class StripeLayout:
         range may begin before or end after the stripe.
         """
         origin, row_bytes = self.stripe_start(stripe), self.block_bytes(stripe)
+        row, first = divmod(max(start - origin, 0), row_bytes)
+        left = min(end, origin + self.stripe_data_bytes, self.size_bytes) - origin - row * row_bytes
         slices = []
-        for row, carried in self.data_bytes_per_row(stripe):
-            row_origin = origin + row * row_bytes
-            first = max(start - row_origin, 0)
-            past = min(end - row_origin, carried)
-            if first < past:
-                slices.append((row, first, past))
+        while first < left:
+            slices.append((row, first, min(left, row_bytes)))
+            row, first, left = row + 1, 0, left - row_bytes
         return slices
-
-    def _check_stripe_index(self, stripe: int) -> None:
-        if not 0 <= stripe * self.stripe_data_bytes < self.size_bytes:
-            raise LayoutError(f"stripe {stripe} of {self.stripes}")
 
     # Former names, kept for code that calls them.
     stripes_for = stripes_in_range

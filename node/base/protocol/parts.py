@@ -5,7 +5,6 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from itertools import accumulate, compress
 from operator import attrgetter
 from typing import overload
@@ -16,8 +15,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 
 
-@dataclass(frozen=True, slots=True)
-class PartSlice:
+class PartSlice(msgspec.Struct, frozen=True):
     """Bytes [start, end) of one part. `ordinal` is the number of non-empty parts before it."""
 
     part: Part
@@ -106,6 +104,9 @@ def decode_with_packed_parts(data: bytes) -> Record:
 def split_range_by_part(record: Record, start: int, end: int) -> list[PartSlice]:
     """Returns the slices of parts that make up bytes [start, end) of the object."""
     parts, found = record.parts, []
+    if len(parts) == 1:
+        first, past = max(start, 0), min(end, parts[0].size)
+        return [PartSlice(parts[0], first, past)] if first < past else []
     non_empty = parts.iterate_from(start) if isinstance(parts, PackedParts) else _iterate(parts)
     for ordinal, origin, part in non_empty:
         first, past = max(start - origin, 0), min(end - origin, part.size)

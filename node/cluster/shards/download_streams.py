@@ -126,7 +126,8 @@ class LocalShardReader:
 
     async def _read_batch(self, stripes: range) -> list[StripeFrames]:
         """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
-        spans = [self._spans_of(stripe) for stripe in stripes]
+        count = len(self.drives)
+        spans = [self.spans or [self.layout.frame_span(stripe)] * count for stripe in stripes]
         bounds = [list(accumulate(map(span_bytes, own), initial=self.lead)) for own in spans]
         wanted = [own[-1] for own in bounds]
         slabs = [
@@ -153,16 +154,9 @@ class LocalShardReader:
         except BaseException:
             _release_frames(read)
             raise
-        count = len(self.drives)
         for index, frames in enumerate(read):
             frames.frames += found[index * count : (index + 1) * count]
         return read
-
-    def _spans_of(self, stripe: int) -> Sequence[PieceSpan]:
-        if self.spans:
-            return self.spans
-        whole = self.layout.piece_span(stripe, 0, self.layout.block_bytes(stripe))
-        return [whole] * len(self.drives)
 
 
 async def serve_download(

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import NamedTuple
+
+import msgspec
 
 from node.base.limits import LARGE_STRIPE_DATA_BYTES, MAX_CALL_S, SHARD_READER_LAG_S
 from node.base.protocol.record import Part
@@ -21,7 +22,7 @@ from node.runtime.system.arena import Slab
 MAX_LOCAL_READ_BYTES = LARGE_STRIPE_DATA_BYTES
 
 
-class LocalRange(NamedTuple):
+class LocalRange(msgspec.Struct, frozen=True):
     """Verified data. The caller releases `slab` after it has used `chunks`."""
 
     chunks: list[memoryview]
@@ -56,10 +57,12 @@ async def read_local_range(
             spans = await reading
         finally:
             timer.cancel()
-        for (stripe, row, span, wanted), data in zip(blocks, spans, strict=True):
-            if data is None or (payload := verify_span(data, span, part, row, stripe)) is None:
+        for block, data in zip(blocks, spans, strict=True):
+            if data is None:
                 return None
-            chunks.append(payload[wanted])
+            if (payload := verify_span(data, block.span, part, block.row, block.stripe)) is None:
+                return None
+            chunks.append(payload[block.wanted])
         return LocalRange(chunks, slab)
     finally:
         if len(chunks) < len(blocks):

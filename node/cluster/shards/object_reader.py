@@ -35,7 +35,7 @@ from node.cluster.shards.block_reader import BlockReader
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
 from node.cluster.shards.local_reads import MAX_LOCAL_READ_BYTES, read_local_range
 from node.cluster.shards.lost_files import find_lost_files
-from node.cluster.shards.spans import BlockRange, span_bytes, split_range_by_block
+from node.cluster.shards.spans import BlockRange, locate_in_block, span_bytes, split_range_by_block
 from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, check_recoverable
 
 DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
@@ -130,15 +130,16 @@ class ShardedObjectReader:
                         self._release_frames()
                         continue
                 for stripe in stripes:
-                    blocks = split_range_by_block(layout, (stripe,), start, end)
-                    await self._read_ahead(part_slice, layout, blocks, is_short=is_short)
-                    for block in blocks:
-                        data: bytes | memoryview | None = self._rows.get(block.row)
+                    rows = layout.row_slices_in_range(stripe, start, end)
+                    await self._read_ahead(part_slice, layout, stripe, rows, is_short=is_short)
+                    for row, first, past in rows:
+                        data: bytes | memoryview | None = self._rows.get(row)
                         if data is None:
+                            block = locate_in_block(layout, stripe, row, first, past)
                             async with self._sources.row_reads:
                                 data = await self._read_row(part, block, is_short=is_short)
                         given, size = clock.monotonic(), len(data)
-                        self._on_client_block_start(block.row, watched=credit is not None)
+                        self._on_client_block_start(row, watched=credit is not None)
                         yield data
                         del data  # the next row needs its memory
                         self._speed.record_transfer(size, clock.monotonic() - given)
@@ -183,16 +184,17 @@ class ShardedObjectReader:
         self,
         part_slice: PartSlice,
         layout: StripeLayout,
-        blocks: list[BlockRange],
+        stripe: int,
+        rows: list[tuple[int, int, int]],
         *,
         is_short: bool,
     ) -> None:
-        """Reads these blocks of one stripe together, if the client is fast and memory allows."""
+        """Reads these row slices of one stripe together, if the client is fast and memory allows."""
         if self._ahead is None:
-            if (is_short and len(blocks) == 1) or not self._speed.is_fast():
+            if (is_short and len(rows) == 1) or not self._speed.is_fast():
                 return
-            stripe = blocks[0].stripe
             if is_short or self._is_read_in_blocks(part_slice, layout, stripe):
+                blocks = split_range_by_block(layout, (stripe,), part_slice.start, part_slice.end)
                 if not self._borrow(sum([span_bytes(block.span) for block in blocks])):
                     return
                 self._rows, self._held = await self._blocks.read(
@@ -210,8 +212,8 @@ class ShardedObjectReader:
                 return
             self._ahead = self._blocks.open_stripes(part_slice.part, stripe, last)
             self._ahead_last = last
-        rows, self._held = await self._blocks.next_stripe(self._ahead, [b.row for b in blocks])
-        self._rows = {block.row: rows[block.row][block.in_block] for block in blocks}
+        read, self._held = await self._blocks.next_stripe(self._ahead, [row for row, _, _ in rows])
+        self._rows = {row: read[row][first:past] for row, first, past in rows}
 
     def _is_read_in_blocks(self, wanted: PartSlice, layout: StripeLayout, stripe: int) -> bool:
         origin = layout.stripe_start(stripe)

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import NamedTuple
+
+import msgspec
 
 from erasure.frame import verify_pieces
 from erasure.stripe import PieceSpan, StripeLayout
@@ -22,7 +23,7 @@ from node.runtime.system.arena import Slab
 SpanRead = tuple[bytes, PieceSpan, Slab, int]  # drive, span, slab, offset in the slab
 
 
-class BlockRange(NamedTuple):
+class BlockRange(msgspec.Struct, frozen=True):
     """The bytes of one data block that a range needs. `wanted` selects them from the payload of `span`."""
 
     stripe: int
@@ -30,10 +31,13 @@ class BlockRange(NamedTuple):
     span: PieceSpan
     wanted: slice
 
-    @property
-    def in_block(self) -> slice:
-        """Selects the same bytes from the whole block."""
-        return slice(self.span.start + self.wanted.start, self.span.start + self.wanted.stop)
+
+def locate_in_block(
+    layout: StripeLayout, stripe: int, row: int, first: int, past: int
+) -> BlockRange:
+    """Returns the range of bytes [first, past) of a block."""
+    span = layout.piece_span(stripe, first, past)
+    return BlockRange(stripe, row, span, slice(first - span.start, past - span.start))
 
 
 def split_range_by_block(

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from erasure.errors import LayoutError
@@ -66,6 +68,32 @@ def test_stripes_for_ranges() -> None:
     assert layout.stripes_in_range(MIB, 2 * MIB) == range(1, 2)
     assert layout.stripes_in_range(0, layout.size_bytes) == range(3)
     assert list(layout.stripes_in_range(5, 5)) == []
+
+
+@pytest.mark.parametrize("figures", [(9, 8, 100), (23, 3, 10), (150, 3, 70), (12, 1, 4)])
+def test_row_slices_hold_exactly_the_wanted_bytes(figures: tuple[int, int, int]) -> None:
+    layout = StripeLayout(*figures)
+    places = [  # of each byte of the object
+        (stripe, row, at)
+        for stripe in range(layout.stripes)
+        for row, carried in layout.data_bytes_per_row(stripe)
+        for at in range(carried)
+    ]
+    for start, end in product(range(layout.size_bytes + 3), repeat=2):
+        slices = [
+            (stripe, row, range(first, past))
+            for stripe in range(layout.stripes)
+            for row, first, past in layout.row_slices_in_range(stripe, start, end)
+        ]
+        assert all(offsets for _, _, offsets in slices)
+        assert [(s, row, at) for s, row, offsets in slices for at in offsets] == places[start:end]
+
+
+@pytest.mark.parametrize("piece_bytes", [0, 16, 50, 1000])
+def test_the_span_of_a_frame_covers_its_block(piece_bytes: int) -> None:
+    layout = StripeLayout(500, 2, 200, piece_bytes)
+    for stripe in range(layout.stripes):
+        assert layout.frame_span(stripe) == layout.piece_span(stripe, 0, layout.block_bytes(stripe))
 
 
 @pytest.mark.parametrize(("start", "end"), [(-1, 4), (5, 4), (0, 11), (11, 11)])
