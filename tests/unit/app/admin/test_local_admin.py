@@ -12,6 +12,7 @@ from node.app.admin.messages import ActivateDriveRequest
 from node.app.status.local_report import LocalReporter
 from node.base.errors import Unavailable
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.runtime.system.idle_pacer import IdlePacer
 
 
 async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
@@ -39,6 +40,7 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
     )
     node.core = node.formation = node
     node.clock = SimpleNamespace(monotonic=lambda: 0.0)
+    node.guard = SimpleNamespace(pacer=IdlePacer(node.clock))
     node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,), damaged_slots=list)
     node.drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
