@@ -13,8 +13,6 @@ from node.base.protocol.record import Record
 
 async def require_list_permission(request: Request, bucket: str = "", key: str = "") -> None:
     """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
-    if request.caller is not None and request.caller.is_root:
-        return
     listing = as_listing_of(request, key or request.key)
     await listing.authorize("s3:ListBucket", bucket or request.bucket)
 
