@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from node.base.errors import TargetFailed
 from node.base.model.checksums import Digest, base64_digest, new_digest
 from node.base.model.objects import BodyDigests, ObjectReader
+from node.base.protocol.parts import split_range_by_part
 from node.base.protocol.record import Part
 
 
@@ -114,9 +115,7 @@ class _StoredDigest:
 
 
 def _find_exact_part(reading: ObjectReader) -> Part | None:
-    start = 0
-    for part in reading.record.parts:
-        if (start, start + part.size) == (reading.start, reading.end):
-            return part
-        start += part.size
+    slices = split_range_by_part(reading.record, reading.start, reading.end)
+    if len(slices) == 1 and slices[0].end - slices[0].start == slices[0].part.size:
+        return slices[0].part
     return None
