@@ -169,7 +169,7 @@ def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) ->
             return replace(verdict, outcome=ReadOutcome.VERSION)
         return verdict
 
-    monkeypatch.setattr("node.cluster.quorum.lookup.determine_current_version", believe)
+    monkeypatch.setattr("node.cluster.quorum.lookup_responses.determine_current_version", believe)
     assert "shows old, not one of ['new']" in failure_of(HALF_DELETED, None)
 
 
