@@ -11,6 +11,7 @@ from node.cluster.state.topology import Topology
 
 OLD_VIEW_S = 300.0  # outlasts a request, apart from the transfer of its body
 _MAX_COLLECT_PAUSE_S = 30.0
+_UNFREEZE_AFTER_S = 3.0  # scanning the frozen objects takes 0.1 s, so ordinary collections go first
 
 
 @dataclass(eq=False)
@@ -44,6 +45,16 @@ class OldViews:
         if topology.has_layout and now - self._used_at >= OLD_VIEW_S:  # the seal stops any user
             self._views = WeakSet(view for view in self._views if view.revision >= current)
         elif now >= self._collect_at:
-            gc.collect()  # a failed request's traceback cycle may hold the view
+            _collect_garbage(include_frozen=now - self._used_at >= _UNFREEZE_AFTER_S)
             self._collect_pause_s = min(2 * self._collect_pause_s + 0.5, _MAX_COLLECT_PAUSE_S)
             self._collect_at = now + self._collect_pause_s
+
+
+def _collect_garbage(*, include_frozen: bool) -> None:
+    """A failed request's traceback cycle may hold a view. If it failed during startup, `freeze_gc` has frozen it."""
+    unfreeze = include_frozen and gc.get_freeze_count() > 0
+    if unfreeze:
+        gc.unfreeze()
+    gc.collect()
+    if unfreeze:
+        gc.freeze()
