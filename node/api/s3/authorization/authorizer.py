@@ -203,6 +203,12 @@ class S3Authorizer:
                 await self._head_object(target, request.deadline)  # raises NoSuchKey
         raise AuthError("AccessDenied", "Access Denied")
 
+    async def authorize_missing_key(self, request: Request, bucket: str, key: str) -> None:
+        """Raises AuthError unless the caller may list the key, and so may learn that it is missing."""
+        assert request.caller is not None, "authentication comes first"
+        if not request.caller.is_root:
+            await self.authorize(as_listing_of(request, key), "s3:ListBucket", bucket, None, None)
+
     async def authorize_during_bucket_creation(self, request: Request, action: str) -> None:
         await self.authorize_without_bucket(request, action, request.bucket)
 

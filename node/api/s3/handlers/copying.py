@@ -9,7 +9,6 @@ from node.api.s3.handlers.object_status_headers import build_object_status_heade
 from node.api.s3.handlers.objects import parse_new_object_attributes
 from node.api.s3.handlers.steps.copy_sources import CopySource
 from node.api.s3.handlers.steps.events import queue_event_notification
-from node.api.s3.handlers.steps.object_records import require_list_permission
 from node.api.s3.messages import codec, encryption
 from node.api.s3.messages import headers as wire
 from node.api.s3.response_fields import (
@@ -107,7 +106,7 @@ async def copy_object(request: Request) -> Reply:
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await require_list_permission(request, bucket, key)
+        await request.services.authorizer.authorize_missing_key(request, bucket, key)
         raise
     except IsDeleteMarker as error:
         raise _source_is_delete_marker_error() from error
@@ -148,7 +147,7 @@ async def copy_part(request: Request) -> Reply:
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):
-        await require_list_permission(request, bucket, key)
+        await request.services.authorizer.authorize_missing_key(request, bucket, key)
         raise
     except IsDeleteMarker as error:
         raise _source_is_delete_marker_error() from error

@@ -4,17 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.api.s3.authorization.condition_keys import as_listing_of
 from node.api.s3.authorization.reauthorization import check_found_object
 from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
 from node.base.protocol.record import Record
-
-
-async def require_list_permission(request: Request, bucket: str = "", key: str = "") -> None:
-    """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
-    listing = as_listing_of(request, key or request.key)
-    await listing.authorize("s3:ListBucket", bucket or request.bucket)
 
 
 async def read_object_record(request: Request) -> Record:

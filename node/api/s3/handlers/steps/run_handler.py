@@ -7,7 +7,6 @@ from typing import TypeVar
 
 from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.handlers.steps.gated_changes import READ_METHODS, run_change
-from node.api.s3.handlers.steps.object_records import require_list_permission
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
 
@@ -36,5 +35,6 @@ async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T
         return await run_change(request, handler, gate)
     except (NoSuchKey, NoSuchVersion):
         if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
-            await require_list_permission(request)
+            authorizer = request.services.authorizer
+            await authorizer.authorize_missing_key(request, request.bucket, request.key)
         raise
