@@ -283,7 +283,8 @@ class _Pipe:
 
     async def bounded(self, step: Awaitable[T], timeout_s: float = _STALL_TIMEOUT_S) -> T:
         try:
-            return await asyncio.wait_for(step, timeout_s)
+            async with asyncio.timeout(timeout_s):  # wait_for can swallow a cancellation
+                return await step
         except TimeoutError:
             raise TargetFailed(f"{self.peer} made no progress for {timeout_s} s") from None
 

@@ -1,9 +1,9 @@
 """Reads the stripes of one part from k shard streams, replacing failed streams and decoding missing data shards.
 
 Nearby shards and data shards are preferred (erasure.plan). A stream that fails, lags or returns a corrupt or
-missing frame is replaced from that stripe on, without the client noticing. If no other shard is left, those that
-were not corrupt are retried with a longer timeout, because their drives may only have been slow. With fewer than k
-shards the read fails, and the API layer must abort the connection.
+missing frame is replaced from that stripe on, without the client noticing. If no other shard is left, the replaced
+ones are retried with a longer timeout: their drives may only have been slow, or their damage may be in another
+stripe. With fewer than k intact blocks in a stripe the read fails, and the API layer must abort the connection.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class StripeReader:
         self._read_repair = read_repair
         self._slot_of = {view.shard_at(slot, record.rotation): slot for slot in range(view.n)}
         self._bad: set[int] = set()
-        # Bad shards that are worth a retry, because a late frame looks like a missing one.
+        # Bad shards that are worth a retry: late, missing (which looks the same), or corrupt in an earlier stripe.
         self._retryable: set[int] = set()
         self._corrupt: set[int] = set()  # shards that failed their checksum in the current stripe
         self._lag_s = _BULK_LAG_S if bulk else SHARD_READER_LAG_S
@@ -141,6 +141,7 @@ class StripeReader:
         """Returns the next stripe's payloads of the `wanted` shards, and the frames to release after use."""
         stripe, k = self._stripe, self._record.k
         self._retries_left = _MAX_RETRIES
+        self._retryable |= self._corrupt
         self._corrupt.clear()
         self._stripe_began = asyncio.get_running_loop().time()
         held: list[StripeFrames] = []
@@ -266,7 +267,14 @@ class StripeReader:
                 f"cannot read stripe {stripe}: {len(kept) + len(others)} intact shards available, {k} needed"
             )
         self._plan = ReadPlan(chosen=(*kept, *others), k=k)
+        self._close_streams_without({source.shard for source in kept})
         self._open_streams(others)
+
+    def _close_streams_without(self, shards: set[int]) -> None:
+        """Keeps streams from piling up when the damage alternates between shards."""
+        for stream in [each for each in self._streams if shards.isdisjoint(each.shards)]:
+            stream.close()
+            self._streams.remove(stream)
 
     def close(self) -> None:
         for stream in self._streams:

@@ -94,13 +94,14 @@ class ShardFileRebuilder:
         report_source: ReadRepair,
     ) -> set[int]:
         layout = part.layout(record.k)
-        present = await self._find_intact_files(view, part, layout, slots)
+        present, corrupt = await self._check_files(view, part, layout, slots)
         missing = sorted((view.shard_at(slot, record.rotation), slot) for slot in slots - present)
         if not missing:
             return present
         rows = [ShardAssignment(row, shard, slot) for row, (shard, slot) in enumerate(missing)]
         shards = [row.shard for row in rows]
-        failed: set[int] = set()  # shards that later batches read only as a last resort
+        # Shards that are read only as a last resort. A corrupt file may hold the only intact block of another stripe.
+        failed = {view.shard_at(slot, record.rotation) for slot in corrupt}
 
         def note_failure(slot: int, reason: str) -> None:
             failed.add(view.shard_at(slot, record.rotation))
@@ -116,7 +117,7 @@ class ShardFileRebuilder:
                 batch.start,
                 batch.stop,
                 note_failure,
-                exclude=slots - present,
+                exclude=slots - present - corrupt,
                 doubted=failed,
                 bulk=step is not None,
             )
@@ -155,16 +156,23 @@ class ShardFileRebuilder:
                         await rebuild_batch(batch)
             return present | await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S)
 
-    async def _find_intact_files(
+    async def _check_files(
         self, view: SetView, part: Part, layout: StripeLayout, slots: set[int]
-    ) -> set[int]:
+    ) -> tuple[set[int], set[int]]:
+        """Returns the slots whose file is intact, and those whose file is corrupt."""
         check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
         deadline = self._clock.monotonic() + SYNC_BUDGET_S
         checks = dict.fromkeys(slots, (check,))
         checked = await run_ops_on_slots(self._cluster, view, checks, deadline=deadline)
-        return {
-            slot for slot, (reply,) in checked.items() if isinstance(reply, drive_ops.ByteCount)
-        }
+        intact, corrupt = set(), set()
+        for slot, (reply,) in checked.items():
+            if isinstance(reply, drive_ops.ByteCount):
+                intact.add(slot)
+            elif (
+                isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.CORRUPT
+            ):
+                corrupt.add(slot)
+        return intact, corrupt
 
 
 async def rebuild_stripe(
