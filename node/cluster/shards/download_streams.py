@@ -112,8 +112,8 @@ class LocalShardReader:
         try:
             for stripe in range(first, last):
                 if fetching is not None:
-                    fetched, fetching = fetching, None
-                    read += await fetched
+                    read += await fetching  # a cancellation can arrive after it has ended
+                    fetching = None
                 elif not read:
                     read += await read_from(stripe)
                 if ahead and len(read) == 1 and stripe + 1 < last:
