@@ -49,21 +49,26 @@ def measure_deleted_keys(tombstones: int) -> dict[str, float]:
                         assert count_listed_keys(s3, bucket, *options) == expected
                 return cost.cpu_s / REPEATS
 
+            def measure_deletions(buckets: list[str], status: int) -> float:
+                """Returns the median, because background work in one interval can exceed all requests."""
+                costs = []
+                for bucket in buckets:
+                    with cluster.measure() as cost:
+                        s3.request_expecting_status("DELETE", f"/{bucket}", ok=status)
+                    costs.append(cost.cpu_s)
+                return statistics.median(costs)
+
             per_key_s = measure_listing("live", LISTED_KEYS) / LISTED_KEYS
             plain_s = measure_listing("deleted", 1, ("max-keys", "1"))
             folders_s = measure_listing("deleted", 1, ("max-keys", "1"), ("delimiter", "/"))
-            with cluster.measure() as refused:
-                for _ in range(REPEATS):
-                    s3.request_expecting_status("DELETE", "/deleted", ok=409)
-            with cluster.measure() as deleted:
-                for bucket in empty_buckets:
-                    s3.request_expecting_status("DELETE", f"/{bucket}", ok=204)
+            refused_s = measure_deletions(["deleted"] * REPEATS, 409)
+            deleted_s = measure_deletions(empty_buckets, 204)
     return {
         "max-keys=1, CPU": plain_s * 1000,
         "skipping / listing": plain_s / tombstones / per_key_s,
         "the same with a delimiter": folders_s / tombstones / per_key_s,
-        "DeleteBucket, CPU": deleted.cpu_s / REPEATS * 1000,
-        "refused DeleteBucket, CPU": refused.cpu_s / REPEATS * 1000,
+        "DeleteBucket, CPU": deleted_s * 1000,
+        "refused DeleteBucket, CPU": refused_s * 1000,
     }
 
 

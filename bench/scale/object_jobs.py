@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import statistics
 import threading
 import time
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from chaos.lab.linux_helpers import wait_until
 BUCKET = "bench"
 DAY_S = 20  # changed rules then apply within seconds
 DUE_KEYS = 2000  # under the rule's prefix, beside the other keys
+RUNS = 3
 IDLE_WINDOW_S = 10.0
 TIMEOUT_S = 7200.0
 EXPIRATION = (
@@ -56,7 +58,8 @@ def expire_keys(due: int, others: int) -> list[float]:
 
 
 def measure_prefix(others: int) -> dict[str, float]:
-    return {"CPU": sum(expire_keys(DUE_KEYS, others))}
+    """Takes the median, because background work after the start can exceed that of the expiration."""
+    return {"CPU": statistics.median(sum(expire_keys(DUE_KEYS, others)) for _ in range(RUNS))}
 
 
 def measure_expiration(due: int) -> dict[str, float]:
