@@ -233,27 +233,33 @@ class ShardStream:
     async def _prefetch(
         self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
     ) -> None:
-        time = asyncio.get_running_loop().time
-        began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
         try:
-            async for item in frames:
-                waits_s.append(time() - began)
-                report_latency(sum(waits_s) / len(waits_s))
-                try:
-                    await self._ready.put(item)
-                except BaseException:
-                    item.release()
-                    raise
-                began = time()
-        except HoldfastError as error:
-            await self._ready.put(error)
+            try:
+                await self._queue_frames(frames, report_latency)
+            except HoldfastError as error:
+                await self._ready.put(error)
+            else:
+                await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
         except asyncio.CancelledError:
             # Cancelled by `close`. A cancelled task would keep its traceback, and megabytes in a reference cycle.
             return
-        else:
-            await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
         finally:
             await frames.aclose()
+
+    async def _queue_frames(
+        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+    ) -> None:
+        time = asyncio.get_running_loop().time
+        began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
+        async for item in frames:
+            waits_s.append(time() - began)
+            report_latency(sum(waits_s) / len(waits_s))
+            try:
+                await self._ready.put(item)
+            except BaseException:
+                item.release()
+                raise
+            began = time()
 
     async def next_stripe(self, time_limit: TimeLimit) -> StripeFrames:
         """Returns the next stripe's frames. Raises HoldfastError if the stream failed, TimeoutError if it is late."""

@@ -63,7 +63,7 @@ from node.app import process
 async def run(settings, ending, *_):
     asyncio.ensure_future(asyncio.to_thread(threading.Event().wait))
     await asyncio.sleep(0.1)
-    print("stopped")
+    print("stopped", flush=True)
     {statement}
 
 process.run_until_shutdown = run

@@ -7,7 +7,7 @@ import pytest
 from node.base.limits import MIB
 from tests.fakes.in_process_cluster import make_data, simulate
 from tests.unit.services.objects.shard_faults import corrupt_file, no_buffer_is_held
-from tests.unit.services.repair.test_scrub import make_due, register_drives, scrub
+from tests.unit.services.repair.scrubbing import make_due, register_drives, scrub
 
 
 @pytest.mark.parametrize("seed", range(3))

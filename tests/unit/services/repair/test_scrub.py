@@ -7,35 +7,13 @@ from collections import Counter
 
 import pytest
 
-from node.base.limits import DRIVE_STATE_CHECK_S, MIB, SCRUB_EVERY_S
+from node.base.limits import DRIVE_STATE_CHECK_S, MIB
 from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_segments import MemorySegment, find_accounting_errors
 from tests.unit.services.objects.shard_faults import corrupt_file, corrupt_inline
-
-
-async def register_drives(world: InProcessCluster) -> None:
-    """Lets the scrubber register every drive. The first pass is due SCRUB_EVERY_S later."""
-    await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-    await scrub(world)
-
-
-async def make_due(world: InProcessCluster) -> None:
-    """Backdates the last pass so that the next is due."""
-    for node in world.up():
-        for drive in node.drives:
-            scrubber = node.maintenance.scrubber
-            state = drive.catalog.scrub
-            past = drive_ops.ScrubState(finished_s=state.finished_s - SCRUB_EVERY_S - 1)
-            drive.catalog.scrub = past
-            scrubber.states[drive.disk.drive_id] = past
-
-
-async def scrub(world: InProcessCluster, *numbers: int) -> None:
-    nodes = [world.node(number) for number in numbers] or world.up()
-    for node in nodes:
-        await world.spawn(node.process, node.maintenance.scrubber.run_once())
+from tests.unit.services.repair.scrubbing import make_due, register_drives, scrub
 
 
 def record_faults(world: InProcessCluster) -> Counter[str]:
