@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from dataclasses import replace
 
 import pytest
 
 from node.base.errors import DeadlineExceeded, DriveFailed, TargetDown, TargetFailed
+from node.base.limits import DRIVE_START_S, DRIVE_STATE_CHECK_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.cluster.drives import dispatcher, health_monitor
+from node.cluster.drives import dispatcher
 from node.cluster.drives.monitored_drive import DriveState
 from node.runtime.guard.policy import DRIVE_OPERATIONS
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.fakes.waiting import until
 from tests.unit.cluster.drives.dispatcher_harness import DRIVE, USAGE, FakeDrive, GateHarness
-
-CHECK_S = 0.05
 
 
 class Slab:
@@ -32,23 +29,22 @@ class Slab:
         self.pins -= 1
 
 
-@pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
-    """Returns a started gate whose check intervals and timeouts are 1/60 of those in production."""
-    rows = {
-        name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
-    }
-    monkeypatch.setattr(dispatcher, "DRIVE_OPERATIONS", rows)
-    monkeypatch.setattr(health_monitor, "DRIVE_STATE_CHECK_S", CHECK_S)
-    monkeypatch.setattr(health_monitor, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
-    monkeypatch.setattr(health_monitor, "NEXT_PROBE_S", CHECK_S / 10)
-    one = GateHarness()
-    one.dispatcher.start()
-    one.dispatcher.bind_drive_id(0, DRIVE, "2-7")
-    yield one
-    one.dispatcher.stop()
+def with_started_dispatcher(scenario):
+    """Runs the scenario in virtual time, so that a busy machine cannot make a drive miss a timeout."""
+
+    async def run() -> None:
+        world = GateHarness(LoopClock())
+        world.dispatcher.start()
+        world.dispatcher.bind_drive_id(0, DRIVE, "2-7")
+        try:
+            await scenario(world)
+        finally:
+            world.dispatcher.stop()
+
+    return lambda: run_virtual(run())
 
 
+@with_started_dispatcher
 async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     assert await world.call(drive_ops.Read(b"k")) == drive_ops.encode(drive_ops.Done())
@@ -82,6 +78,7 @@ async def test_every_operation_has_a_policy_and_a_tag() -> None:
     )
 
 
+@with_started_dispatcher
 async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     slab = Slab()
@@ -105,9 +102,8 @@ async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) ->
     assert world.dispatcher.drive_state(DRIVE) is DriveState.OFFLINE
 
 
-async def test_hung_drive_is_refused_counted_and_recovers_automatically(
-    world: GateHarness,
-) -> None:
+@with_started_dispatcher
+async def test_hung_drive_is_refused_counted_and_recovers_automatically(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: None
     await world.until(DriveState.HUNG)
@@ -119,7 +115,7 @@ async def test_hung_drive_is_refused_counted_and_recovers_automatically(
     await until(lambda: len(world.metrics.timeouts) >= counted + 4)
     assert len(world.drive.frames) == sent
     assert set(world.metrics.timeouts) == {"2-7"}
-    assert max(world.metrics.checks) >= CHECK_S
+    assert max(world.metrics.checks) >= DRIVE_STATE_CHECK_S
     answered: list[drive_ops.DriveOp] = []
 
     def back(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
@@ -133,8 +129,9 @@ async def test_hung_drive_is_refused_counted_and_recovers_automatically(
     await world.call(drive_ops.Read(b"k"))
 
 
+@with_started_dispatcher
 async def test_consecutive_timeouts_mark_the_drive_hung_before_the_next_check(
-    world: GateHarness, monkeypatch: pytest.MonkeyPatch
+    world: GateHarness,
 ) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: None if isinstance(op, drive_ops.Read) else USAGE
@@ -147,6 +144,7 @@ async def test_consecutive_timeouts_mark_the_drive_hung_before_the_next_check(
     assert DriveState.HUNG in world.metrics.states
 
 
+@with_started_dispatcher
 async def test_condemned_drive_is_restarted(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     world.drive.reply = lambda op: drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
@@ -235,9 +233,8 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
     run_virtual(scenario())
 
 
-async def test_a_process_that_takes_long_to_start_is_not_hung(
-    world: GateHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@with_started_dispatcher
+async def test_a_process_that_takes_long_to_start_is_not_hung(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     counted = len(world.metrics.timeouts)
     world.drive.up(False)
@@ -246,19 +243,19 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     early = world.call(drive_ops.Read(b"k"))
     with pytest.raises(DeadlineExceeded):  # it is queued until its timeout
         await early
-    await asyncio.sleep(4 * CHECK_S)
+    await asyncio.sleep(DRIVE_START_S - DRIVE_OPERATIONS["Read"].attempt_s - 0.1)
     assert world.dispatcher.drive_state(DRIVE) is DriveState.STARTING
     assert len(world.metrics.timeouts) == counted
     world.drive.reply = FakeDrive.healthy
     world.drive.release(USAGE)
     await world.until(DriveState.ONLINE)
     world.drive.up(False)
-    monkeypatch.setattr(health_monitor, "DRIVE_START_S", 2 * CHECK_S)
     world.drive.reply = lambda op: None
     world.drive.up(True)
     await world.until(DriveState.HUNG)
 
 
+@with_started_dispatcher
 async def test_state_follows_the_health_check(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     seen: list[DriveState] = []
