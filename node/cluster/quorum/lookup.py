@@ -52,9 +52,8 @@ class ClientRead:
     """
 
     with_shards: bool
-    is_short_range: bool = (
-        False  # large inline shards are left out; the reader fetches those it needs
-    )
+    # If set, large inline shards are left out, and the reader fetches those that it needs.
+    is_short_range: bool = False
 
 
 READ_METADATA = ClientRead(with_shards=False)
