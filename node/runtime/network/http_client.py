@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 
 from node.base.config.redaction import strip_url_credentials
 from node.base.errors import Unavailable
-from node.runtime.network.keepalive_http_client import KeepAliveHttpClient
+from node.runtime.network.keepalive_http_client import DRAIN_BYTES, DRAIN_S, KeepAliveHttpClient
+from node.runtime.network.post_addresses import PostAddress, parse_post_address
 
 if TYPE_CHECKING:
     import httpx
@@ -24,7 +25,8 @@ _CONNECTIONS = 32  # to each server, so that one that hangs cannot take those of
 # Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
 _UNCOMPRESSED = {"accept-encoding": "identity"}
 _UPLOAD_HEADERS = {"user-agent": "Holdfast", **_UNCOMPRESSED}  # some firewalls demand an agent
-_DRAIN_BYTES, _DRAIN_S = 64 * 1024, 0.1  # spent on an unwanted body, to keep its connection
+_POST_HEADERS = {"content-type": "application/json", "accept": "*/*", **_UPLOAD_HEADERS}
+_MAX_REDIRECTS = 5
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 _Body = bytes | AsyncIterator[bytes]
@@ -83,17 +85,50 @@ class HttpClient:
             raise Unavailable(f"{strip_url_credentials(url)} {error}") from None
 
     async def post_json(self, url: str, data: bytes, authorization: str = "") -> int:
-        """Returns the status, regardless of the response's body. Raises Unavailable if there is no response."""
-        headers = {"Content-Type": "application/json"}
+        """Returns the status, regardless of the response's body. Raises Unavailable if there is no response.
+
+        It follows the redirects that an alert follows, and otherwise returns the status of the first one.
+        """
+        first = address = parse_post_address(url)
+        authorization = first.authorization or authorization
+        response = await self._post(first, data, authorization, pooled=True)
+        status = response.status
+        for _ in range(_MAX_REDIRECTS):
+            if response.status not in (307, 308):  # other redirects would turn it into a GET
+                break
+            if (moved := address.follow(response.headers.get("location", ""))) is None:
+                break
+            address, is_same = moved, moved.origin == first.origin
+            response = await self._post(address, data, authorization * is_same, pooled=is_same)
+            if response.status >= 400:
+                return response.status
+            if response.status < 300:
+                # A proxy may redirect to its login page, which would swallow the message.
+                is_page = response.body and "html" in response.headers.get("content-type", "html")
+                return status if is_page and address.path != first.path else response.status
+        return status
+
+    async def _post(
+        self, address: PostAddress, data: bytes, authorization: str, *, pooled: bool
+    ) -> HttpResponse:
+        """The response's body may be incomplete. Only an origin that the settings name may be `pooled`."""
+        headers = {**_POST_HEADERS, "content-length": str(len(data))}
         if authorization:
-            headers["Authorization"] = authorization
+            headers["authorization"] = authorization
+        if self._fast and pooled:
+            try:
+                found = await self._fast.upload("POST", address.url, headers, data, None)
+            except OSError as error:
+                raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+            return HttpResponse(*found)
         # Webhooks that share a server can still hang separately.
-        async with self._open(f"{url} {authorization}", "POST", url, headers, data) as response:
-            # The status is the result. A body that is broken, slow or long only costs the connection.
-            with contextlib.suppress(Exception):
-                async with asyncio.timeout(_DRAIN_S):
-                    await _read_body(response, _DRAIN_BYTES)
-            return response.status_code
+        pool = f"{address.url} {authorization}" if pooled else None
+        async with self._open(pool, "POST", address.url, headers, data) as response:
+            body = b""
+            with contextlib.suppress(Exception):  # a body that is broken, slow or long
+                async with asyncio.timeout(DRAIN_S):
+                    body = await _read_body(response, DRAIN_BYTES)
+            return HttpResponse(response.status_code, dict(response.headers), body)
 
     @contextlib.asynccontextmanager
     async def _open(

@@ -1,6 +1,6 @@
-"""A minimal HTTP/1.1 client for the downloads and uploads of objects, with keep-alive connections.
+"""A minimal HTTP/1.1 client for objects and events, with keep-alive connections.
 
-Migration and replication send one request for each object, and httpx spends several times as much CPU on that request
+Migration, replication and webhooks send one request for each object, and httpx spends several times as much CPU on it
 as the cluster spends on storing a small object. Everything else, and any request through a proxy, stays with httpx.
 """
 
@@ -24,6 +24,7 @@ _UPLOAD_CONNECTIONS = 1024
 # An upload is never repeated, so it avoids a connection that the server may be closing. Many do after 5 s.
 _UPLOAD_IDLE_S = 4.0
 _HEAD_BYTES = _WRITE_BYTES = 256 * 1024
+DRAIN_BYTES, DRAIN_S = 64 * 1024, 0.1  # spent on an unwanted body, to keep its connection
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 Response = tuple[int, dict[str, str], bytes]  # status, headers by their lower-case names, body
@@ -102,6 +103,29 @@ class _ResponseParser:
         del self._parser
         if self.done.done() and not self.done.cancelled():
             self.done.exception()  # asyncio would log one that an earlier error has superseded
+
+
+class _StatusParser(_ResponseParser):
+    """Takes the status as the result. A body that is broken, slow or long only costs the connection."""
+
+    def __init__(self) -> None:
+        super().__init__(True, DRAIN_BYTES)
+        self._timer: asyncio.TimerHandle | None = None
+
+    def feed(self, data: bytes) -> None:
+        super().feed(data)
+        if self._status and self._timer is None and not self.done.done():
+            self._timer = asyncio.get_running_loop().call_later(DRAIN_S, self._finish)
+
+    def _fail(self, error: Exception) -> None:
+        if self._status:
+            self._finish()
+        super()._fail(error)
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        super().close()
 
 
 class _Connection(asyncio.Protocol):
@@ -209,11 +233,12 @@ class _ConnectionPool:
                 connection.transport.abort()
 
     async def upload(
-        self, head: bytes, body: AsyncIterator[bytes], size: int, max_bytes: int
+        self, head: bytes, body: AsyncIterator[bytes], size: int, max_bytes: int | None
     ) -> Response:
         async with self._upload_permits:
             connection = self._take_idle_upload_connection() or await self._connect()
-            connection.exchange = exchange = _ResponseParser(True, max_bytes)
+            exchange = _StatusParser() if max_bytes is None else _ResponseParser(True, max_bytes)
+            connection.exchange = exchange
             is_complete = False
             try:
                 if connection.transport.is_closing():
@@ -272,11 +297,12 @@ class KeepAliveHttpClient:
         url: str,
         headers: Mapping[str, str],
         body: bytes | AsyncIterator[bytes],
-        max_bytes: int,
+        max_bytes: int | None,
     ) -> Response:
         """Like `send`, for a request that must not be repeated. A body needs the header content-length.
 
         Only inactivity is limited in time. An error response ends the upload, and errors from `body` propagate.
+        Without `max_bytes`, the response's body may be incomplete.
         """
         server, head = self._build_request(method, url, headers)
         chunks = _iter_once(body) if isinstance(body, bytes) else body

@@ -65,7 +65,7 @@ async def read_post(connection) -> bytes:
 
 
 async def test_posts_share_a_connection_and_no_cookies(hung, monkeypatch) -> None:
-    monkeypatch.setattr("node.runtime.network.http_client._DRAIN_S", 30)
+    monkeypatch.setattr("node.runtime.network.keepalive_http_client.DRAIN_S", 30)
     client = HttpClient()
     for last in (b"", b"", b"connection: close\r\n"):
         posting = asyncio.ensure_future(client.post_json(hung.url, b"{}"))
@@ -91,11 +91,11 @@ async def test_a_post_succeeds_regardless_of_the_response_body(hung, body) -> No
 
 async def test_a_hung_webhook_leaves_connections_to_another_on_its_server(hung) -> None:
     post = HttpClient().post_json
-    posts = [asyncio.ensure_future(post(f"{hung.url}/hung", b"{}")) for _ in range(33)]
-    await until(lambda: len(hung.connections) == 32)
+    posts = [asyncio.ensure_future(post(f"{hung.url}/hung", b"{}")) for _ in range(100)]
+    await until(lambda: len(hung.connections) == 100)
     posts.append(asyncio.ensure_future(post(f"{hung.url}/other", b"{}")))
-    await until(lambda: len(hung.connections) == 33)
-    assert (await read_post(hung.connections[32])).startswith(b"POST /other ")
+    await until(lambda: len(hung.connections) == 101)
+    assert (await read_post(hung.connections[100])).startswith(b"POST /other ")
     await cancel(posts)
 
 
