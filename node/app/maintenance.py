@@ -37,6 +37,7 @@ from node.migration.waiting_operations import WaitingOperations
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
+from node.services.events.outbox_poller import OutboxPoller
 from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.jobs.job import JobHandle
 from node.services.objects.upload_cleanup import UploadCleanupJob
@@ -190,9 +191,9 @@ class Maintenance:
             self.collisions,
         )
         sender = ClusterSender(cluster, self.replicator, targets, dispatcher)
-        outbox, handle = event_outbox.REPLICATION, job("replication")
+        poller = OutboxPoller(documents, lister, clock, event_outbox.REPLICATION)
         self.replication = DeliveryJob(
-            cluster, documents, lister, outbox, sender, metrics.replication, log, handle
+            cluster, poller, sender, metrics.replication, log, job("replication")
         )
         self.replication_backlog = ReplicationBacklogCounter(documents, lister)
         self.deletion_sweep = DeletionSweep(

@@ -63,6 +63,7 @@ from node.runtime.observe.worker_metrics import MetricsMerger
 from node.runtime.system.memory_usage import proportional_set_size_bytes
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.services.events.event_feed import EventFeed, decode_event
+from node.services.events.queue_levels import QUEUE_FIELD
 from node.services.identity.replica import VERSION_NAME
 from node.services.objects import capacity
 from node.storage_engine.worker_handoff import MAX_CALLERS
@@ -321,6 +322,8 @@ class WorkerSupervisor:
         addresses: AddressTable,
     ) -> bytes:
         node, read_value = self._node, self._core.membership.local_heartbeat_value
+        shared = [QUEUE_FIELD + target for target in self._core.settings.webhooks]
+        shared += capacity.list_fields(node.engine.topology) if node.engine else ()
         update = ipc.NodeStateUpdate(
             as_of=as_of,
             heartbeats=heartbeats,
@@ -329,10 +332,7 @@ class WorkerSupervisor:
             audit_full=node.audit is not None and node.audit.is_full,
             jobs=None if node.engine is None else node.engine.scheduler.build_state(),
             trace_details_until=node.core.trace.detailed_until,
-            capacity={
-                name: read_value(name)
-                for name in (capacity.list_fields(node.engine.topology) if node.engine else ())
-            },
+            heartbeat_values={name: read_value(name) for name in shared},
             addresses=addresses,
             online_drives=self._core.dispatcher.online_drives_bitmask(),
             wants_workers=self._wanted.is_set(),

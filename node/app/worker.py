@@ -178,7 +178,7 @@ class Worker:
         self._audit.is_full = update.audit_full
         if update.trusted_clock is not None:
             core.trusted_clock.apply(update.trusted_clock)
-        for name, value in update.capacity.items():
+        for name, value in update.heartbeat_values.items():
             core.membership.set_heartbeat_value(name, value)
         core.trace.detailed_until = update.trace_details_until
         if self.engine is not None:

@@ -450,6 +450,8 @@ class FakeNode:
             minio_compatible=False,
             webhooks=world.webhooks,
             webhook_tokens={},
+            event_queue_limit=world.event_queue_limit,
+            drop_events_when_full=world.drop_events_when_full,
             replication_targets=world.replication_targets,
             replication_targets_file=None,
             remote_bucket_owners=world.remote_bucket_owners,
@@ -534,6 +536,8 @@ class InProcessCluster:
     node_type: type[FakeNode] = FakeNode
     day_s = 86400.0  # length of a day in lifecycle rules
     webhooks: Mapping[str, Any] = {}
+    event_queue_limit = 5_000_000
+    drop_events_when_full: tuple[str, ...] = ()
 
     replication_targets: Mapping[str, RemoteTargetConfig] = {}
     remote_bucket_owners: Mapping[str, tuple[str, ...]] = {}

@@ -7,6 +7,10 @@ from node.app.core import ProcessCore
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
+from node.services.events.event_overflow import EventOverflow
+from node.services.events.event_pages import EventPages
+from node.services.events.outbox_poller import OutboxPoller
+from node.services.events.queue_levels import QueueMonitor
 from node.services.events.webhooks import WebhookSender
 from node.services.jobs.scheduler import JobScheduler
 from node.services.object_jobs.cold_storage import ColdStorageJob
@@ -71,7 +75,11 @@ def build_notification_job(
     tokens = {name: token.value for name, token in core.settings.webhook_tokens.items()}
     sender = WebhookSender(addresses, core.machine.http.post_json, tokens)
     metrics, log = core.metrics.webhooks, get_logger("holdfast.events")
-    job = scheduler.job("events")
-    return DeliveryJob(
-        path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log, job
+    cluster, settings = path.cluster, core.settings
+    poller = OutboxPoller(path.documents, path.lister, core.clock, event_outbox.EVENTS)
+    overflow = EventOverflow(
+        cluster,
+        EventPages(path.documents, path.lister, core.clock, core.rng),
+        QueueMonitor(cluster, settings.event_queue_limit, settings.drop_events_when_full),
     )
+    return DeliveryJob(cluster, poller, sender, metrics, log, scheduler.job("events"), overflow)

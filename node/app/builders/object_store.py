@@ -170,7 +170,9 @@ def build_object_store(
         object_lock=object_lock,
         multipart=multipart,
         uploads=uploads,
-        outbox=NotificationOutbox(cluster, path.documents, core.rng),
+        outbox=NotificationOutbox(
+            cluster, path.documents, core.rng, core.metrics.webhooks, settings.drop_events_when_full
+        ),
         access_events=AccessEventQueue(cluster, path.documents, core.rng, core.metrics.webhooks),
         listeners=listeners,
         listener_format=minio_format,

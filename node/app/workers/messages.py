@@ -68,7 +68,7 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     audit_full: bool
     jobs: SchedulerState | None
     trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
-    capacity: dict[str, int] = {}  # the node's heartbeat fields of node.services.objects.capacity
+    heartbeat_values: dict[str, int] = {}  # those of capacity and of the event queues
     addresses: AddressTable = {}  # those that changed; a new worker gets all, in case DNS is down
     online_drives: int = 0  # a bit mask
     wants_workers: bool = True  # otherwise they retire

@@ -337,6 +337,18 @@ class DeclaredSettings:
         empty={},
         help="bearer tokens of webhooks, such as audit=TOKEN",
     )
+    event_queue_limit: int = setting(
+        parsers.parse_event_queue_limit,
+        Scope.INHERITED,
+        default="5000000",
+        help="events that may wait for each webhook",
+    )
+    drop_events_when_full: tuple[str, ...] = setting(
+        parsers.parse_names,
+        Scope.INHERITED,
+        empty=(),
+        help="names of webhooks whose full queue drops new events instead of refusing writes",
+    )
     replication_targets: Mapping[str, RemoteTargetConfig] = setting(
         parsers.parse_remote_targets,
         Scope.INHERITED,

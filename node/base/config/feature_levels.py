@@ -33,5 +33,7 @@ PLACEHOLDERS = 8  # records of migrating versions whose data is still at the sou
 LARGE_COLD = 8  # objects above 5 GiB in cold storage
 TWO_WAY_REPLICATION = 8  # rules with ReplicaModifications or DeleteReplication
 STANDBY = 8  # the link to a standby: formats 3 and 4 of the identity document
+CHANGE_EVENTS = 8  # notification rules that name tag changes or lifecycle expirations
 PIECE_CHECKSUMS = 8  # shard format 2: format.json version 5
+EVENT_PAGES = 8  # notifications that wait outside the outboxes
 NEWEST = 8

@@ -187,6 +187,16 @@ def parse_webhook_tokens(text: str) -> dict[str, Secret]:
     return found
 
 
+def parse_event_queue_limit(text: str) -> int:
+    if not (re.fullmatch(r"[0-9]{3,9}", text) and 100 <= int(text) <= 100_000_000):
+        raise ValueError("use a number of events from 100 to 100000000, without separators")
+    return int(text)
+
+
+def parse_names(text: str) -> tuple[str, ...]:
+    return tuple(text.replace(",", " ").split())
+
+
 def parse_alert_urls(text: str) -> tuple[Secret, ...]:
     """Checks only the form of the list, because loading Apprise would slow down every start."""
     urls = text.split()

@@ -173,6 +173,11 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
             problems.append(
                 f"HOLDFAST_WEBHOOK_TOKENS: entry {number} names no webhook of HOLDFAST_WEBHOOKS; use NAME=TOKEN"
             )
+    for name in parsed["drop_events_when_full"] or ():
+        if name not in (parsed["webhooks"] or ()):
+            problems.append(
+                f"HOLDFAST_DROP_EVENTS_WHEN_FULL: {name[:80]!r} is not a name in HOLDFAST_WEBHOOKS"
+            )
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     _disable_data_ports_for_grpc(resolved, parsed)

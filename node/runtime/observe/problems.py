@@ -58,6 +58,10 @@ CODES = {
     "ClockJumped": Definition("warning", "set the clock if it is wrong; if it is right, run `holdfast clock confirm`"),
     "JobBlocked": Definition("warning", "remove that cause, and the job continues; see `holdfast jobs`"),
     "JobFailing": Definition("warning", "remove that cause; `holdfast logs` on that node has the full error"),
+    "EventQueueFilling": Definition("warning", "repair the receiver or make it faster; see `holdfast jobs`"),
+    "EventQueueFull": Definition(
+        "critical", "repair the receiver, or raise HOLDFAST_EVENT_QUEUE_LIMIT and restart the nodes"
+    ),
     "ReplicationCollision": Definition(
         "warning",
         "give the rule another destination or delete it; or list each account that may write there in "

@@ -1,7 +1,7 @@
 """Queues the notifications of reads (s3:ObjectAccessed) in the background.
 
 A read must neither wait for a write quorum nor fail without one, so these events are best effort. They have a small
-outbox of their own, because a flood of reads must not fill the one whose overflow fails writes.
+outbox of their own and stay out of a long queue, because a flood of reads must not cause writes to be refused.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from node.runtime.observe.log import get_logger
 from node.runtime.observe.metrics.buckets import DeliveryMetrics
 from node.services.documents.store import DocumentStore
 from node.services.events.event_outbox import EVENTS, EventOutbox
+from node.services.events.queue_levels import QueueLevel, get_queue_level
 
 DOCUMENTS = 64  # in the cluster
 MAX_UNSTORED_READS = 1000  # in one process
@@ -33,6 +34,12 @@ class AccessEventQueue:
         self._paused_until = 0.0
 
     def add(self, events: tuple[NotificationEvent, ...]) -> None:
+        wanted = len(events)
+        events = tuple(
+            one for one in events if get_queue_level(self._cluster, one.target) == QueueLevel.SHORT
+        )
+        for _ in range(wanted - len(events)):
+            self._observer.count_delivery("dropped")
         if not events:
             return
         if self._unstored >= MAX_UNSTORED_READS or self._is_paused():

@@ -144,6 +144,22 @@ class EventBacklog:
                 return lane, name[1]
         return None
 
+    def take_target_lanes(self, target: str) -> list[LaneName]:
+        """Takes the target's queued lanes, oldest first, and those that are delayed."""
+        queued = [one for size in SizeClass for one in self._queues.pop((target, size), ())]
+        delayed = [lane for _, lane in self._delayed if lane[0] == target]
+        if delayed:
+            self._delayed = sorted(one for one in self._delayed if one[1][0] != target)
+        return delayed + [lane for _, lane in sorted(queued)]
+
+    def list_confirmed_events(self, lane: LaneName) -> list[NotificationEvent]:
+        """Returns the events that `get_next_event` would return, one after the other."""
+        events = self._lanes[lane]
+        end = len(events)
+        while end and events[end - 1].poll >= self._completed_poll:
+            end -= 1
+        return [one.event for one in events[:end]]
+
     def get_next_event(self, lane: LaneName) -> NotificationEvent | None:
         """Returns the lane's oldest event if it, or a later one, was found before the last complete poll began."""
         events = self._lanes[lane]

@@ -10,48 +10,42 @@ The `EventSender` decides how many deliveries run at once, and may pass them to 
 An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
 event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
 
-A poll lists the documents, whose number is limited, and reads only those that changed. While nothing can be sent,
-polls are spaced by the number of documents, so a full outbox costs no more than a nearly empty one.
+Notifications that pile up move into pages (node.services.events.event_overflow). While nothing can be sent, polls are
+spaced by the number of outbox documents, so a full outbox costs no more than a nearly empty one.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sized
+from collections.abc import Iterator, Mapping, Sized
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from node.base.errors import HoldfastError
-from node.base.limits import (
-    EVENTS_CONCURRENCY,
-    EVENTS_INTERVAL_S,
-    EVENTS_KEEP_S,
-    MAX_EVENTS_BACKOFF_S,
-)
+from node.base.limits import EVENTS_INTERVAL_S, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.base.model.notifications import NotificationEvent
-from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.buckets import DeliveryMetrics
-from node.services.buckets.listing import KeyLister
-from node.services.documents.store import DocumentConflict, DocumentStore
-from node.services.events import event_outbox
-from node.services.events.event_backlog import EventBacklog, LaneName, OutboxDocument, SizeClass
+from node.runtime.observe.problems import Problem
+from node.services.events.event_backlog import EventBacklog, LaneName, MaySend, SizeClass
 from node.services.events.event_outbox import target_of
+from node.services.events.event_overflow import EventOverflow
+from node.services.events.event_pages import PagesChanged
+from node.services.events.outbox_poller import OutboxPoller
 from node.services.jobs.job import JobHandle
 
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
-EVENTS_DEADLINE_S = 10.0  # per document
 EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
 STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
 STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
 _SUBJECT = "queue"
 
-_TakenLane = tuple[LaneName, SizeClass]
+_TakenLane = tuple[EventBacklog, LaneName, SizeClass]
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +62,6 @@ class DeliveryFailure:
 
 class EventSender(Protocol):
     """Sends events to one kind of target. Its methods raise only HoldfastError."""
-
-    polls_while_sending: bool  # otherwise a run sends only what its first poll has confirmed
 
     @property
     def targets(self) -> Sized:
@@ -125,11 +117,13 @@ class DeliveryStatus:
 class _DeliveryState:
     """The state that is kept between polls."""
 
-    backlog: EventBacklog = field(default_factory=EventBacklog)
+    backlog: EventBacklog = field(default_factory=EventBacklog)  # of the outboxes
     target_backoffs: dict[str, _Backoff] = field(default_factory=dict)
     key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     senders: set[asyncio.Future[None]] = field(default_factory=set)
+    sender_ended: asyncio.Event = field(default_factory=asyncio.Event)
+    expired: Counter[tuple[str, str]] = field(default_factory=Counter)  # by target and bucket
     in_progress: Counter[tuple[str, SizeClass]] = field(default_factory=Counter)  # deliveries
     progress_at: float = 0.0  # when the run began, or a delivery last ended
     step_end: float = 0.0  # until which senders may start deliveries
@@ -141,19 +135,17 @@ class DeliveryJob:
     def __init__(
         self,
         cluster: Cluster,
-        documents: DocumentStore,
-        lister: KeyLister,
-        prefix: str,
+        poller: OutboxPoller,
         sender: EventSender,
         observer: DeliveryMetrics,
         log: Log,
         job: JobHandle,
+        overflow: EventOverflow | None = None,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._documents = documents
-        self._lister = lister
-        self._prefix = prefix
+        self._poller = poller
+        self._overflow = overflow
         self._sender = sender
         self._observer = observer
         self._log = log
@@ -185,6 +177,8 @@ class DeliveryJob:
             self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._poll_and_deliver()
+        except* PagesChanged:
+            self.stop()
         except* HoldfastError as errors:  # documents are read concurrently
             if self._sender.targets:  # without any, a slow or failed poll delays nothing
                 reason = errors.exceptions[0]
@@ -197,6 +191,13 @@ class DeliveryJob:
         self._job.track(_SUBJECT).finish()
         self._state = _DeliveryState()
         self.status = DeliveryStatus()
+        if self._overflow is not None:
+            self._overflow.reset()
+
+    def list_problems(self) -> Iterator[Problem]:
+        """Yields the queues that are filling up or full."""
+        if self._overflow is not None:
+            yield from self._overflow.monitor.list_problems()
 
     def _report_problem(self, causes: dict[str, str]) -> None:
         self.status.causes = {target: text for target, text in causes.items() if text}
@@ -209,89 +210,62 @@ class DeliveryJob:
 
     def _report_failing_targets(self) -> None:
         """Reports every failing target, so that one does not hide another."""
-        of_nodes = "; ".join(self._sender.list_problems())
+        of_pages = self._overflow.failures.values() if self._overflow else ()
+        of_nodes = "; ".join([*self._sender.list_problems(), *of_pages])
         self._report_problem(dict(sorted(self._state.problems.items())) | {"": of_nodes})
-
-    def _new_deadline(self) -> float:
-        return self._clock.monotonic() + EVENTS_DEADLINE_S
 
     async def _poll_and_deliver(self) -> None:
         state, backlog = self._state, self._state.backlog
-        await self._refresh_state(state)
+        await self._poll(state)
         async with asyncio.TaskGroup() as group:
             sending = group.create_task(self._send_events(state))
-            while self._sender.polls_while_sending:
-                await asyncio.wait([sending], timeout=EVENTS_INTERVAL_S)
-                if sending.done():
-                    break
-                await self._remove_delivered_events(backlog)
-                await self._refresh_state(state)
-        await self._remove_delivered_events(backlog)
-        self._update_backlog_metrics(backlog)
+            while not (await asyncio.wait([sending], timeout=EVENTS_INTERVAL_S))[0]:
+                await self._store_progress(state)
+                await self._poll(state)
+        await self._store_progress(state)
+        self._update_status(state)
         is_stalled = all(map(self._is_backing_off, backlog.list_unconfirmed_targets()))
         if is_stalled and not sending.result():
             delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
             self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
 
-    async def _refresh_state(self, state: _DeliveryState) -> None:
-        backlog = state.backlog
-        await self._poll_outboxes(backlog)
-        self._update_backlog_metrics(backlog)
-        state.problems = {t: text for t, text in state.problems.items() if backlog.waiting[t]}
-        state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if backlog.waiting[t]}
+    async def _poll(self, state: _DeliveryState) -> None:
+        backlog, overflow = state.backlog, self._overflow
+        changes = await self._poller.read_changes(backlog)
+        if overflow is not None:
+            await overflow.check_marker(has_outbox_events=bool(changes or backlog.documents))
+        await self._poller.apply_changes(backlog, changes)
+        if overflow is not None:
+            await overflow.advance(backlog, failing=state.target_backoffs)
+        self._update_status(state)
+        waiting = self.status.waiting
+        state.problems = {t: text for t, text in state.problems.items() if waiting[t]}
+        state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if waiting[t]}
         self._report_failing_targets()
 
-    def _update_backlog_metrics(self, backlog: EventBacklog) -> None:
-        self.status.waiting = backlog.waiting
-        waiting, oldest_s = backlog.waiting.total(), backlog.find_oldest_time_s()
-        self._observer.set_backlog(waiting)
+    async def _store_progress(self, state: _DeliveryState) -> None:
+        if self._overflow is not None:
+            await self._overflow.store_progress()
+        await self._poller.remove_finished_events(state.backlog)
+
+    def _update_status(self, state: _DeliveryState) -> None:
+        waiting, times = state.backlog.waiting, [state.backlog.find_oldest_time_s()]
+        if self._overflow is not None:
+            waiting = waiting + self._overflow.count_waiting()
+            times.append(self._overflow.loaded.find_oldest_time_s())
+            self._overflow.monitor.update(waiting)
+        self.status.waiting = waiting
+        self._observer.set_backlog(waiting.total())
+        oldest_s = min((time_s for time_s in times if time_s is not None), default=None)
         age_s = 0.0 if oldest_s is None else self._clock.now() - oldest_s
         self._observer.set_oldest_pending_age(age_s)
         progress = self._job.track(_SUBJECT)
-        progress.total, progress.oldest_s = progress.done + waiting, age_s
+        progress.total, progress.oldest_s = progress.done + waiting.total(), age_s
         if not waiting:
             progress.finish()
-
-    # ---- outbox documents ----
-    async def _poll_outboxes(self, backlog: EventBacklog) -> None:
-        """Updates the backlog from the documents that changed."""
-        backlog.begin_poll()
-        entries = self._lister.scan_system_bucket(self._prefix, self._new_deadline)
-        versions = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
-        known = backlog.documents
-        changed = [n for n in versions if n not in known or known[n].version != versions[n]]
-        pending = iter(changed)
-
-        async def read_documents() -> None:
-            for name in pending:  # one iterator for all tasks
-                document = await self._documents.read(name, deadline=self._new_deadline())
-                if document is None:
-                    backlog.update_document(name, None)
-                else:
-                    events = event_outbox.decode_events(document.data)
-                    backlog.update_document(name, OutboxDocument(document.version, events))
-
-        async with asyncio.TaskGroup() as group:
-            for _ in range(min(EVENTS_CONCURRENCY, len(changed))):
-                group.create_task(read_documents())
-        for name in sorted(known.keys() - versions.keys()):
-            backlog.update_document(name, None)
-        backlog.complete_poll(self._clock.monotonic())
-
-    async def _remove_delivered_events(self, backlog: EventBacklog) -> None:
-        """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
-        for name, left in backlog.iter_outdated_documents():
-            deadline = self._new_deadline()
-            with suppress(DocumentConflict):
-                if left.events:
-                    data = event_outbox.encode_events(left.events)
-                    written = await self._documents.write(
-                        name, data, expected=left.version, deadline=deadline
-                    )
-                    backlog.update_document(name, OutboxDocument(written.version, left.events))
-                else:
-                    await self._documents.delete(name, expected=left.version, deadline=deadline)
-                    backlog.update_document(name, None)
+        for (target, bucket), count in state.expired.items():
+            self._log.warning("event dropped", target=target, bucket=bucket, count=count)
+        state.expired.clear()
 
     # ---- sending ----
     def _is_backing_off(self, target: str) -> bool:
@@ -322,7 +296,8 @@ class DeliveryJob:
         has_sent = False
         state.progress_at = self._clock.monotonic()
         while (left_s := self._find_run_end(state, until) - self._clock.monotonic()) > 0:
-            if state.backlog.has_lane_to_send(self._may_send if started else self._may_start):
+            sources = self._list_sources(state, self._may_send if started else self._may_start)
+            if any(backlog.has_lane_to_send(may_send) for backlog, may_send in sources):
                 has_sent = True
                 async with self._job.step():
                     state.step_end = self._clock.monotonic() + SEND_STEP_S
@@ -331,9 +306,10 @@ class DeliveryJob:
                     if state.senders:  # those of earlier runs may continue
                         await asyncio.wait(state.senders, timeout=SEND_STEP_S)
             elif started:
-                if self._sender.polls_while_sending:
-                    left_s = min(left_s, SEND_STEP_S)
-                await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+                state.sender_ended.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(left_s, SEND_STEP_S)):
+                        await state.sender_ended.wait()
             else:
                 break
             started = {sender for sender in started if not sender.done()}
@@ -344,26 +320,41 @@ class DeliveryJob:
         has_others = len(self._sender.targets) > 1
         return min(until, state.progress_at + STALLED_RUN_S) if has_others else until
 
+    def _list_sources(
+        self, state: _DeliveryState, may_send: MaySend
+    ) -> list[tuple[EventBacklog, MaySend]]:
+        """Returns the backlogs, each with the test for its lanes. A target's pages come before the outboxes."""
+        overflow = self._overflow
+        if overflow is None:
+            return [(state.backlog, may_send)]
+
+        def may_send_directly(target: str, size: SizeClass, time_s: float) -> bool:
+            return not overflow.has_pages(target) and may_send(target, size, time_s)
+
+        return [(overflow.loaded, may_send), (state.backlog, may_send_directly)]
+
     def _take_lane(self, state: _DeliveryState) -> _TakenLane | None:
         if self._clock.monotonic() >= state.step_end or state is not self._state:
             return None
-        if taken := state.backlog.take_lane(self._may_start):
-            lane, size = taken
-            state.in_progress[target_of(lane[0]), size] += 1
-        return taken
+        for backlog, may_start in self._list_sources(state, self._may_start):
+            if taken := backlog.take_lane(may_start):
+                lane, size = taken
+                state.in_progress[target_of(lane[0]), size] += 1
+                return backlog, lane, size
+        return None
 
     def _start_sender(self, state: _DeliveryState, first: _TakenLane) -> asyncio.Future[None]:
         async def send_lanes() -> None:
             taken: _TakenLane | None = first
             while taken:
-                lane, size = taken
+                backlog, lane, size = taken
                 retry_at: float | None = 0.0  # after an error, at the next poll
                 try:
-                    retry_at = await self._send_next_event(state, lane)
+                    retry_at = await self._send_next_event(state, backlog, lane)
                 except HoldfastError as error:
                     self._report_problem({"": str(error)})
                 finally:
-                    state.backlog.return_lane(lane, retry_at)
+                    backlog.return_lane(lane, retry_at)
                     # This also removes a count of zero.
                     state.in_progress -= Counter([(target_of(lane[0]), size)])
                 state.progress_at = self._clock.monotonic()
@@ -372,23 +363,28 @@ class DeliveryJob:
         sender = self._cluster.spawn_task(send_lanes())
         state.senders.add(sender)
         sender.add_done_callback(state.senders.discard)
+        sender.add_done_callback(lambda _: state.sender_ended.set())
         return sender
 
-    async def _send_next_event(self, state: _DeliveryState, lane: LaneName) -> float | None:
+    async def _send_next_event(
+        self, state: _DeliveryState, backlog: EventBacklog, lane: LaneName
+    ) -> float | None:
         """Sends or drops a lane's oldest event. After a failure, returns when to retry (monotonic)."""
-        event = state.backlog.get_next_event(lane)
+        event = backlog.get_next_event(lane)
         if event is None:
             return None
         target = event.target
         if self._is_expired(event.time_s):
-            self._log.warning("event dropped", target=target, bucket=event.bucket)
             await self._sender.mark_undeliverable(event)
-            self._record_event_outcome(state, event, "dropped")
+            state.expired[target, event.bucket] += 1
+            self._record_event_outcome(state, backlog, event, "dropped")
+            await asyncio.sleep(0)  # thousands may follow
             return None
         failure = await self._sender.deliver(event)
-        if failure is None or failure.is_final:
+        if failure is None or failure.is_final or not failure.affects_target:
             state.target_backoffs.pop(target, None)
-            self._record_event_outcome(state, event, "dropped" if failure else "delivered")
+        if failure is None or failure.is_final:
+            self._record_event_outcome(state, backlog, event, "dropped" if failure else "delivered")
             if target in state.problems and not state.key_backoffs.get(target):
                 del state.problems[target]
                 self._report_failing_targets()
@@ -404,9 +400,9 @@ class DeliveryJob:
         return 0.0 if failure.affects_target else backoff.until
 
     def _record_event_outcome(
-        self, state: _DeliveryState, event: NotificationEvent, outcome: str
+        self, state: _DeliveryState, backlog: EventBacklog, event: NotificationEvent, outcome: str
     ) -> None:
         state.key_backoffs.get(event.target, {}).pop(event.deduplication_key[:3], None)
-        state.backlog.finish_event(event)
+        backlog.finish_event(event)
         self._observer.count_delivery(outcome)
         self._job.track(_SUBJECT).add(1)

@@ -2,14 +2,14 @@
 
 Webhook notifications and replication have independent outboxes. Each node owns a number of system documents in
 each. Events that arrive during a document write are batched into the next one. A document takes events until it is
-full, or delivered and deleted (node.services.events.event_delivery). If all are full, `add` fails, so no acknowledged
-event is lost. A write whose outcome the client never learned may have no event.
+full, or the leader node has delivered or moved its events (node.services.events.event_delivery). If all are full, `add`
+fails, so no acknowledged event is lost. A write whose outcome the client never learned may have no event.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -22,6 +22,7 @@ from node.services.documents.store import DocumentConflict, DocumentStore
 
 EVENTS = "events/"  # for webhooks
 REPLICATION = "replication/events/"
+ROOM_POLL_S = 0.25
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(tuple[NotificationEvent, ...])
 
@@ -39,8 +40,16 @@ def decode_events(data: bytes) -> tuple[NotificationEvent, ...]:
     return _decoder.decode(data)
 
 
+def count_node_documents(cluster: Cluster, max_documents: int | None = None) -> int:
+    """Returns a node's share of the documents. Those beyond it, and those of former nodes, are still delivered."""
+    return max((max_documents or EVENTS_DOCUMENTS) // len(cluster.nodes), EVENTS_TRIES)
+
+
 class EventOutbox:
-    """A persistent queue of events on this node, for either notifications or replication."""
+    """A persistent queue of events on this node, for either notifications or replication.
+
+    Once it is full, writers wait for room for `get_max_wait_s()`. After that they are refused at once.
+    """
 
     def __init__(
         self,
@@ -49,12 +58,15 @@ class EventOutbox:
         rng: Rng,
         prefix: str = EVENTS,
         max_documents: int | None = None,
+        get_max_wait_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._documents = documents
         self._prefix = prefix
-        self._max_documents = max_documents or EVENTS_DOCUMENTS
+        self._max_documents = max_documents
+        self._get_max_wait_s = get_max_wait_s
+        self._full_since: float | None = None
         self._number = int.from_bytes(rng.bytes(4), "big") % self._count
         self._held: tuple[NotificationEvent, ...] = ()  # events in the open document
         self._version = 0  # of the open document; 0: none is open
@@ -63,8 +75,7 @@ class EventOutbox:
 
     @property
     def _count(self) -> int:
-        """This node's share of the documents. Those beyond it, and those of former nodes, are still delivered."""
-        return max(self._max_documents // len(self._cluster.nodes), EVENTS_TRIES)
+        return count_node_documents(self._cluster, self._max_documents)
 
     async def add(self, events: tuple[NotificationEvent, ...]) -> None:
         """Stores events durably. Raises Unavailable or Shed."""
@@ -100,13 +111,16 @@ class EventOutbox:
         """Takes as many waiting events as fit in one document, and at least those of one request."""
         events: tuple[NotificationEvent, ...] = ()
         waiters: list[asyncio.Future[None]] = []
+        size_bytes = 0
         while self._waiting:
             more, done = self._waiting[0]
-            if waiters and len(encode_events(events + more)) > EVENTS_DOCUMENT_BYTES:
+            more_bytes = len(encode_events(more))
+            if waiters and size_bytes + more_bytes > EVENTS_DOCUMENT_BYTES:
                 break
             del self._waiting[0]
             if not done.done():  # otherwise its request gave up
                 events += more
+                size_bytes += more_bytes
                 waiters.append(done)
         return events, waiters
 
@@ -114,12 +128,23 @@ class EventOutbox:
         if not events:
             return
         deadline = self._clock.monotonic() + EVENTS_WRITE_S
+        while not await self._try_to_store(events, deadline):
+            now = self._clock.monotonic()
+            if self._full_since is None:
+                self._full_since = now
+            if now >= self._full_since + self._get_max_wait_s():
+                raise Shed("too many events are waiting for delivery")
+            await asyncio.sleep(ROOM_POLL_S)
+        self._full_since = None
+
+    async def _try_to_store(self, events: tuple[NotificationEvent, ...], deadline: float) -> bool:
+        """Returns False if it finds no free document."""
         # Reusing the name of a delivered document leaves one tombstone for the polls to list, not one for each.
         step = 1
         if self._version and len(encode_events(self._held + events)) <= EVENTS_DOCUMENT_BYTES:
             try:
                 await self._write_document(self._held + events, self._version, deadline)
-                return
+                return True
             except DocumentConflict:
                 step = 0  # it was delivered meanwhile
         first = self._number + step
@@ -127,10 +152,10 @@ class EventOutbox:
             self._number = number % self._count
             try:
                 await self._write_document(events, 0, deadline)
-                return
+                return True
             except DocumentConflict:
                 continue  # not yet delivered
-        raise Shed("too many events are waiting for delivery")
+        return False
 
     async def _write_document(
         self, events: tuple[NotificationEvent, ...], expected: int, deadline: float

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 
 from node.base.errors import Unavailable
-from node.base.limits import EVENTS_CONCURRENCY
+from node.base.limits import MAX_EVENTS_CONCURRENCY
 from node.base.model.notifications import NotificationEvent
+from node.services.events.concurrency_limit import ConcurrencyLimit
 from node.services.events.event_backlog import SizeClass
 from node.services.events.event_delivery import DeliveryFailure
 
@@ -21,8 +23,6 @@ _RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the e
 class WebhookSender:
     """Posts events to webhook URLs. Implements `EventSender`."""
 
-    polls_while_sending = False
-
     def __init__(self, targets: Mapping[str, str], post: Post, tokens: Mapping[str, str]) -> None:
         """`targets` maps names to URLs. A token that does not begin with its scheme is a bearer token."""
         words = {name: token.split() for name, token in tokens.items()}
@@ -32,18 +32,31 @@ class WebhookSender:
         }
         self.targets = targets
         self._post = post
+        self._limits: dict[str, ConcurrencyLimit] = defaultdict(
+            lambda: ConcurrencyLimit(EVENTS_POST_S)
+        )
 
     def has_room(
         self, target: str, size: SizeClass, running: Mapping[tuple[str, SizeClass], int]
     ) -> bool:
-        """The busy webhooks divide EVENTS_CONCURRENCY, and none waits for the deliveries of another to end."""
+        """The busy webhooks divide MAX_EVENTS_CONCURRENCY, and none waits for the deliveries of another to end."""
         own = running.get((target, size), 0)
-        return own * (len(running) + (not own)) < EVENTS_CONCURRENCY
+        return own < self._limits[target].value and own * len(running) < MAX_EVENTS_CONCURRENCY
 
     def list_problems(self) -> list[str]:
         return []
 
     async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
+        limit, now = self._limits[event.target], asyncio.get_running_loop().time
+        begun_in, begun_at, has_failed = limit.begin_request(), now(), True
+        try:
+            failure = await self._post_event(event)
+            has_failed = failure is not None and failure.affects_target
+            return failure
+        finally:
+            limit.end_request(begun_in, now() - begun_at, has_failed=has_failed)
+
+    async def _post_event(self, event: NotificationEvent) -> DeliveryFailure | None:
         def failure(text: str, *, affects_target: bool = True) -> DeliveryFailure:
             return DeliveryFailure(f"the webhook {event.target} {text}", affects_target)
 

@@ -43,8 +43,6 @@ _decode_result = msgspec.msgpack.Decoder(DeliveryFailure | None).decode
 class ClusterSender:
     """Implements `EventSender` for replication. Every node has one, which also runs the leader's requests."""
 
-    polls_while_sending = True
-
     def __init__(
         self,
         cluster: Cluster,

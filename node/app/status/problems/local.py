@@ -36,6 +36,7 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         yield from node.maintenance.partial_restore.list_problems()
         yield from node.maintenance.slot_verifier.list_problems()
         yield from node.maintenance.collisions.list_problems()
+        yield from node.maintenance.delivery.list_problems()
         if not node.maintenance.engine.write_gate.is_standby:  # it would refuse their remedies
             yield from node.maintenance.resync.monitor.list_problems()
         yield from node.maintenance.waiting.problems

@@ -32,9 +32,10 @@ DOCUMENT_WRITERS = {
     "statistics": "identity/key_usage",
     "job settings, which depend on the hardware": "jobs/controls jobs/repair_pause",
     "progress and queues of the lost cluster's jobs": """
-        events/event_delivery events/event_outbox migration/job_store migration/job_store migration/job_store
+        events/event_outbox events/event_pages events/event_pages events/outbox_poller
+        migration/job_store migration/job_store migration/job_store
         object_jobs/cold_links object_jobs/cold_storage object_jobs/cold_uploads object_jobs/cold_uploads
-        object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
+        object_jobs/expiration_intents object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
         rebalance/unreadable_moves replication/queue
         objects/upload_cleanup replication/deletion_store replication/deletion_store replication/deletion_sweep
         replication/reports replication/resync_progress replication/resync_progress tombstones/passes

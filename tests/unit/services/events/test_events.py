@@ -91,7 +91,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
         delivery = world.node(1).maintenance.delivery
-        monkeypatch.setattr("node.services.events.webhooks.EVENTS_CONCURRENCY", 1)
+        monkeypatch.setattr("node.services.events.outbox_poller.EVENTS_CONCURRENCY", 1)
         documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
         etags: list[str] = []
@@ -220,7 +220,7 @@ def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
         for _ in range(100):
             await delivery.run_once()
             await asyncio.sleep(1)
-        assert len(looks) == 2
+        assert len(looks) == 3  # one counts the pages
 
     simulate_with(InProcessCluster, scenario)
 
