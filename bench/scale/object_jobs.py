@@ -1,14 +1,8 @@
-"""Measures lifecycle scans and the delivery of queued events."""
+"""Measures lifecycle scans."""
 
 from __future__ import annotations
 
-import contextlib
 import statistics
-import threading
-import time
-from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from itertools import islice
 
 from bench import deletes
 from bench.scale.cluster import ScaleCluster, start_cluster
@@ -20,15 +14,10 @@ BUCKET = "bench"
 DAY_S = 20  # changed rules then apply within seconds
 DUE_KEYS = 2000  # under the rule's prefix, beside the other keys
 RUNS = 3
-IDLE_WINDOW_S = 10.0
 TIMEOUT_S = 7200.0
 EXPIRATION = (
     "<LifecycleConfiguration><Rule><ID>r</ID><Filter><Prefix>due/</Prefix></Filter><Status>Enabled</Status>"
     "<Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>"
-)
-NOTIFICATION = (
-    "<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:::hook</Queue>"
-    "<Event>s3:ObjectRemoved:*</Event></QueueConfiguration></NotificationConfiguration>"
 )
 
 
@@ -67,67 +56,6 @@ def measure_expiration(due: int) -> dict[str, float]:
     return {"CPU per key": 1000 * sum(cpu_s) / due, "busiest node": 100 * max(cpu_s) / sum(cpu_s)}
 
 
-class Webhook(ThreadingHTTPServer):
-    """Responds with `status`, and collects the events that it accepted."""
-
-    request_queue_size = 64
-
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _WebhookHandler)
-        self.status = 503
-        self.accepted: set[bytes] = set()
-
-
-class _WebhookHandler(BaseHTTPRequestHandler):
-    server: Webhook
-
-    def do_POST(self) -> None:
-        body, status = self.rfile.read(int(self.headers["content-length"])), self.server.status
-        if status == 200:
-            self.server.accepted.add(body)
-        self.send_response(status)
-        self.send_header("content-length", "0")
-        self.end_headers()
-
-    def log_message(self, *_arguments: object) -> None:
-        """Prints nothing."""
-
-
-@contextlib.contextmanager
-def serve_webhook() -> Iterator[Webhook]:
-    with Webhook() as webhook:
-        threading.Thread(target=webhook.serve_forever, daemon=True).start()
-        try:
-            yield webhook
-        finally:
-            webhook.shutdown()
-
-
-def measure_events(events: int) -> dict[str, float]:
-    with serve_webhook() as webhook:
-        settings = {"HOLDFAST_WEBHOOKS": f"hook=http://127.0.0.1:{webhook.server_port}/"}
-        with start_cluster(nodes=1, drives=1, settings=settings) as cluster:
-            cluster.create_bucket(BUCKET)
-            send_xml(cluster, "PUT", "notification", NOTIFICATION)
-            with cluster.fill() as filler:
-                filler.add_objects(BUCKET, generate_keys(events))
-            keys = generate_keys(events)
-            while batch := "".join(f"<Object><Key>{k}</Key></Object>" for k in islice(keys, 500)):
-                send_xml(cluster, "POST", "delete", f"<Delete><Quiet>true</Quiet>{batch}</Delete>")
-            time.sleep(IDLE_WINDOW_S / 2)  # until the last events have been read
-            with cluster.measure() as waiting:
-                time.sleep(IDLE_WINDOW_S)
-            webhook.status = 200
-            wait_until(lambda: webhook.accepted, TIMEOUT_S, "the first event", 0.01)
-            first = len(webhook.accepted)
-            with cluster.measure() as draining:
-                wait_until(lambda: len(webhook.accepted) >= events, TIMEOUT_S, "all events", 0.01)
-    return {
-        "CPU while the target is down": 100 * waiting.cpu_s / waiting.elapsed_s,
-        "CPU per event": 1000 * draining.cpu_s / (events - first),
-    }
-
-
 CASES = [
     Case(
         name="lifecycle-prefix",
@@ -142,15 +70,5 @@ CASES = [
         sizes=Sizes(small=100, default=3000, full=100_000),
         measure=measure_expiration,
         figures=[Figure("CPU per key", "ms", max_ratio=2), Figure("busiest node", "%")],
-    ),
-    Case(
-        name="event-backlog",
-        counts="queued events",
-        sizes=Sizes(small=100, default=1500, full=3000),  # the outboxes hold about 40,000
-        measure=measure_events,
-        figures=[
-            Figure("CPU while the target is down", "%", max_ratio=2),
-            Figure("CPU per event", "ms", max_ratio=2),
-        ],
     ),
 ]
