@@ -8,6 +8,7 @@ from urllib.parse import quote_plus
 
 import msgspec
 
+from node.base.model.event_names import is_expiration, is_removal, to_minio_name
 from node.base.model.versions import client_visible_id
 from node.base.protocol.record import Record
 
@@ -25,6 +26,10 @@ class RequestOrigin:
     user_agent: str = ""
     endpoint: str = ""  # the URL under which the client reached this node
     root_user: str = ""  # MinIO names root by its access key
+
+
+# MinIO's receivers tell an expiration from a client's delete by this user agent.
+_EXPIRATION_ORIGIN = RequestOrigin(principal="", user_agent="Internal: [ILM-Expiry]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +51,16 @@ class MinioEventFormat:
     ) -> bytes:
         """Returns the JSON record of an event. `record` is None for an event of the bucket itself."""
         principal = origin.root_user or origin.principal
+        parameters: dict[str, str] | None = {
+            "principalId": principal,
+            "region": self.region,
+            "sourceIPAddress": origin.address,
+        }
+        if is_expiration(event):
+            origin, principal, parameters = _EXPIRATION_ORIGIN, "", None
         about: dict[str, object] = {"key": key}
         if record is not None:
-            if not event.startswith("ObjectRemoved:"):
+            if not is_removal(event):
                 about |= _describe_object(record)
             if record.version_id:
                 about["versionId"] = client_visible_id(record)
@@ -58,13 +70,9 @@ class MinioEventFormat:
                 "eventSource": SOURCE,
                 "awsRegion": self.region,
                 "eventTime": format_event_time(now_s),
-                "eventName": f"s3:{event}",
+                "eventName": f"s3:{to_minio_name(event)}",
                 "userIdentity": {"principalId": principal},
-                "requestParameters": {
-                    "principalId": principal,
-                    "region": self.region,
-                    "sourceIPAddress": origin.address,
-                },
+                "requestParameters": parameters,
                 "responseElements": {
                     "x-amz-id-2": origin.host_id,
                     "x-amz-request-id": origin.request_id,

@@ -21,6 +21,13 @@ from node.base.errors import CodedError
 from node.base.limits import MAX_KEY_BYTES
 from node.base.model.buckets import BucketInfo
 from node.base.model.config_xml import child_text, invalid_argument_error
+from node.base.model.event_names import (
+    EXPIRED,
+    KNOWN,
+    TAG_AND_LIFECYCLE_NAMES,
+    is_removal,
+    matches_event_name,
+)
 from node.base.model.minio_events import (
     SOURCE,
     MinioEventFormat,
@@ -33,13 +40,8 @@ from node.base.protocol.record import Record, RecordKind
 
 NOTIFICATION = "notification"  # the bucket's setting
 MAX_RULES = 100
-CREATED = ("Put", "Post", "Copy", "CompleteMultipartUpload")
-REMOVED = ("Delete", "DeleteMarkerCreated")
-ACCESSED = ("Get", "Head")  # MinIO's extension
-_GROUPS = {"ObjectCreated": CREATED, "ObjectRemoved": REMOVED, "ObjectAccessed": ACCESSED}
-KNOWN = frozenset(
-    f"s3:{group}:{name}" for group, names in _GROUPS.items() for name in ("*", *names)
-)
+# AWS names itself as the origin of an expiration, and receivers test for that.
+LIFECYCLE_ORIGIN = RequestOrigin(principal="s3.amazonaws.com", address="s3.amazonaws.com")
 _NAME = "([A-Za-z0-9_-]{1,80})"
 _QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[A-Za-z0-9_-]*:[0-9]*:{_NAME}")
 _QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[A-Za-z0-9_-]*:{_NAME}:webhook")
@@ -55,10 +57,10 @@ class NotificationRule:
     prefix: str = ""
     suffix: str = ""
 
-    def matches(self, event: str, key: str) -> bool:
+    def matches(self, event: str, key: str, *, as_minio: bool = False) -> bool:
         """Returns whether the rule matches the key and an event such as ObjectCreated:Put."""
         return (
-            matches_event_name(self.events, event)
+            matches_event_name(self.events, event, as_minio=as_minio)
             and any(
                 matches_wildcard(f"{form}*", key)
                 for form in _literal_and_url_decoded_forms(self.prefix)
@@ -73,6 +75,10 @@ class NotificationRule:
     def reports_reads(self) -> bool:
         return any(event.startswith("s3:ObjectAccessed:") for event in self.events)
 
+    @property
+    def names_tag_or_lifecycle_events(self) -> bool:
+        return not TAG_AND_LIFECYCLE_NAMES.isdisjoint(self.events)
+
     def check_filter_length(self) -> None:
         """Raises InvalidArgument for a filter that no key can match."""
         for value in (self.prefix, self.suffix):
@@ -83,11 +89,6 @@ class NotificationRule:
                 raise invalid_argument_error(
                     f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes"
                 )
-
-
-def matches_event_name(wanted: tuple[str, ...], event: str) -> bool:
-    """Returns whether names such as s3:ObjectCreated:* include an event such as ObjectCreated:Put."""
-    return f"s3:{event}" in wanted or f"s3:{event.partition(':')[0]}:*" in wanted
 
 
 def _literal_and_url_decoded_forms(value: str) -> set[str]:
@@ -205,12 +206,22 @@ def removal_event_name(delete_result: Record, version: str = "") -> str:
 
 
 def is_permanent_version_delete(event: str, record: Record) -> bool:
-    return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
+    return event in ("ObjectRemoved:Delete", EXPIRED) and record.kind != RecordKind.TOMBSTONE
 
 
-def make_sequencer(event: str, record: Record) -> str:
-    """Returns a value that grows with each write of a key. A deleted version's sorts after that of its creation."""
-    return record.epoch.hex().upper() + ("1" if is_permanent_version_delete(event, record) else "")
+def is_noncurrent(record: Record) -> bool:
+    """Noncurrent versions are stored in the system bucket, which has no generation."""
+    return not record.bucket_generation
+
+
+def make_sequencer(event: str, record: Record, current_epoch: bytes = b"") -> str:
+    """Returns a value that grows with each write of a key. A deleted version's sorts after that of its creation.
+
+    A noncurrent version has a record of its own, whose epochs start again. Its events are therefore placed behind
+    `current_epoch`, which the key's current record had after the change.
+    """
+    own = record.epoch.hex().upper() + ("1" if is_permanent_version_delete(event, record) else "")
+    return f"{current_epoch.hex().upper()}0{own}" if current_epoch else own
 
 
 def build_events(
@@ -221,19 +232,21 @@ def build_events(
     origin: RequestOrigin,
     now_s: float,
     minio: MinioEventFormat | None = None,
+    current_epoch: bytes = b"",
 ) -> Iterator[NotificationEvent]:
     """Yields one event for each webhook with a matching rule, in AWS's format unless `minio` is given.
 
-    `record` is the record that was written or read, or the version that was permanently deleted.
+    `record` is the record that was written or read, or the version that was permanently deleted. For
+    `current_epoch`, see `make_sequencer`.
     """
-    order = sequencer = make_sequencer(event, record)
+    order = sequencer = make_sequencer(event, record, current_epoch)
     if event.startswith("ObjectAccessed:"):
         order += (
             f"0{origin.request_id}"  # each read is an event, between the creation and the deletion
         )
     notified: set[str] = set()
     for rule in parse_stored_rules(info.settings[NOTIFICATION]):
-        if rule.target in notified or not rule.matches(event, key):
+        if rule.target in notified or not rule.matches(event, key, as_minio=minio is not None):
             continue
         notified.add(rule.target)
         facts = event, record, origin, now_s, sequencer
@@ -256,7 +269,7 @@ def _build_event_record(
 ) -> dict[str, object]:
     """Returns an event record in AWS's message structure 2.5."""
     about: dict[str, object] = {"key": quote_plus(key, safe="/")}
-    if not event.startswith("ObjectRemoved:"):
+    if not is_removal(event):
         about |= {"size": record.size, "eTag": record.etag}
     if record.version_id:
         about["versionId"] = client_visible_id(record)

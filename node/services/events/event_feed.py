@@ -17,7 +17,8 @@ import msgspec
 
 from node.base.errors import Shed, Unavailable
 from node.base.limits import KIB, MIB
-from node.base.model.notifications import matches_event_name, matches_wildcard
+from node.base.model.event_names import matches_event_name
+from node.base.model.notifications import matches_wildcard
 from node.runtime.guard.shares import Share, SharedLimit
 
 MAX_LISTENERS = 256  # in the cluster, because each one subscribes at every node
@@ -38,17 +39,25 @@ class EventFilter(msgspec.Struct, frozen=True, array_like=True):
     prefix: str = ""
     suffix: str = ""
 
-    def matches(self, bucket: str, key: str, event: str) -> bool:
+    def matches(self, bucket: str, key: str, event: str, is_noncurrent: bool = False) -> bool:
+        """Tag changes and expirations of noncurrent versions go only to listeners that ask for them by name.
+
+        `mc mirror --watch` takes every creation or removal for one of the current version. It would cut its copy to
+        the size of the tagged version, or delete it.
+        """
         return (
             self.bucket in ("", bucket)
-            and matches_event_name(self.events, event)
+            and matches_event_name(self.events, event, as_minio=not is_noncurrent)
             and matches_wildcard(f"{self.prefix}*", key)
             and matches_wildcard(f"*{self.suffix}", key)
         )
 
 
 class LiveEvent(msgspec.Struct, frozen=True, array_like=True):
-    """An event for listeners. `owner` owns the bucket, and `record` is the JSON for the client."""
+    """An event for listeners. `owner` owns the bucket, and `record` is the JSON for the client.
+
+    `name` is MinIO's, by which a node of 0.3.0 decides whether to hide the metadata. `aws_name` is set if it differs.
+    """
 
     bucket: str
     owner: str
@@ -56,6 +65,8 @@ class LiveEvent(msgspec.Struct, frozen=True, array_like=True):
     version: str
     name: str
     record: bytes
+    aws_name: str = ""
+    is_noncurrent: bool = False
 
 
 class Subscribe(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -107,11 +118,12 @@ class EventFeed:
     def publish(self, event: LiveEvent) -> None:
         entry = self._published_bytes, event
         self._published_bytes += len(event.record)
+        name = event.aws_name or event.name
         for listener, subscription in list(self._subscriptions.items()):
             events = subscription.events
             if events and self._published_bytes - events[0][0] > MAX_BACKLOG_BYTES:
                 self._drop(listener)
-            elif subscription.wanted.matches(event.bucket, event.key, event.name):
+            elif subscription.wanted.matches(event.bucket, event.key, name, event.is_noncurrent):
                 events.append(entry)
                 subscription.changed.set()
 

@@ -53,8 +53,8 @@ class EventListeners:
         self._clock = clock
         self._closed = asyncio.Event()
 
-    def is_wanted(self, bucket: str, key: str, event: str) -> bool:
-        return any(each.matches(bucket, key, event) for each in self.filters)
+    def is_wanted(self, bucket: str, key: str, event: str, is_noncurrent: bool = False) -> bool:
+        return any(each.matches(bucket, key, event, is_noncurrent) for each in self.filters)
 
     def close(self) -> None:
         """Disconnects this process's listeners, which would otherwise delay its shutdown."""

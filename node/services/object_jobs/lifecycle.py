@@ -33,6 +33,7 @@ from node.services.object_jobs.bucket_ranges import (
     plan_bucket_range,
 )
 from node.services.object_jobs.cold_storage import ColdStorageJob
+from node.services.object_jobs.expiration_events import ExpirationEvents
 from node.services.object_jobs.lifecycle_actions import LifecycleRequest, LifecycleResult
 from node.services.objects.store import ObjectStore
 
@@ -185,7 +186,10 @@ class LifecycleJob:
         self._problem = ""  # why no scan can run
         self._cold_problem = ""
         self.status = LifecycleStatus()
-        job.handle_ranges(actions.LifecycleActions(objects, cold, job, day_s).run_range)
+        self._events = ExpirationEvents(objects, documents)
+        job.handle_ranges(
+            actions.LifecycleActions(objects, cold, self._events, job, day_s).run_range
+        )
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + actions.LIFECYCLE_DEADLINE_S
@@ -210,6 +214,7 @@ class LifecycleJob:
             self._problem = ""
             try:
                 await self._continue_scans(now + LIFECYCLE_RUN_S)
+                self._problem = await self._events.resolve_all()
             except HoldfastError as error:
                 self._problem = str(error)
             if self._problem or self._progress.failed:

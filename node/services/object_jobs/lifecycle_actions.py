@@ -8,6 +8,7 @@ quorum. Drives that are offline get the deletes by repair, and the tombstones st
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
@@ -42,6 +43,7 @@ from node.services.object_jobs.bucket_ranges import (
     list_range_page,
 )
 from node.services.object_jobs.cold_storage import ColdStorageJob
+from node.services.object_jobs.expiration_events import EventsNotQueued, ExpirationEvents, Outcomes
 from node.services.objects.store import ObjectStore
 
 LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
@@ -102,6 +104,7 @@ class _Expiration:
     what: str
     key: str
     version: str
+    record: Record  # as listed
     is_still_due: Callable[[Record, bool], bool]
 
 
@@ -136,12 +139,18 @@ class LifecycleActions:
     """Handles the ranges of the lifecycle job."""
 
     def __init__(
-        self, objects: ObjectStore, cold: ColdStorageJob, job: JobHandle, day_s: float
+        self,
+        objects: ObjectStore,
+        cold: ColdStorageJob,
+        events: ExpirationEvents,
+        job: JobHandle,
+        day_s: float,
     ) -> None:
         self._clock = objects.cluster.clock
         self._trusted = objects.cluster.trusted_clock
         self._objects = objects
         self._cold = cold
+        self._events = events
         self._job = job
         self._day_ns = int(day_s * 1e9)
 
@@ -219,13 +228,9 @@ class LifecycleActions:
                 previous = PreviousVersion(
                     version.key, older + (not version.is_latest), version.mtime_ns
                 )
-        batches = [due[at : at + EXPIRATION_BATCH] for at in range(0, len(due), EXPIRATION_BATCH)]
-        if must_wait(Operation.EXPIRATION, info.settings):
-            batches = []
-        expire = partial(self._expire_batch, info.name, result)
         move = partial(self._transition_version, info.name, result)
         if not (
-            await self._run_actions(info, batches, expire, 1)
+            await self._expire_versions(info, due, result)
             and await self._run_actions(info, transitions, move, TRANSITION_CONCURRENCY)
         ):
             return request
@@ -340,7 +345,9 @@ class LifecycleActions:
 
         if not is_due:
             return None
-        return _Expiration(what=what, key=key, version=named, is_still_due=still)
+        return _Expiration(
+            what=what, key=key, version=named, record=version.record, is_still_due=still
+        )
 
     async def _transition_version(
         self, bucket: str, result: LifecycleResult, transition: tuple[ListedVersion, str]
@@ -352,21 +359,40 @@ class LifecycleActions:
         except HoldfastError as error:
             result.record_failure(bucket, version.key, error)
 
+    async def _expire_versions(
+        self, info: BucketInfo, due: Sequence[_Expiration], result: LifecycleResult
+    ) -> bool:
+        """Deletes the due versions of a page. Returns False if the page must be repeated."""
+        if must_wait(Operation.EXPIRATION, info.settings):
+            return True
+        due = [one for one in due if not self._events.must_keep(info, one)]
+        batches = [due[at : at + EXPIRATION_BATCH] for at in range(0, len(due), EXPIRATION_BATCH)]
+        expire = partial(self._expire_batch, info, result)
+        try:
+            if any(self._events.has_rule(info, one.key) for one in due):
+                async with self._job.step():
+                    await self._events.resolve_bucket(info.name)
+            return await self._run_actions(info, batches, expire, 1)
+        except EventsNotQueued as error:  # the retry of the bucket deletes the rest
+            result.record_failure(info.name, due[0].key, error)
+            return True
+
     async def _expire_batch(
-        self, bucket: str, result: LifecycleResult, due: Sequence[_Expiration]
+        self, info: BucketInfo, result: LifecycleResult, due: Sequence[_Expiration]
     ) -> None:
         """Deletes a batch. A key that fails does not block the others."""
-        try:
-            outcomes = await self._objects.expire_batch(bucket, due, deadline=self._new_deadline())
-        except NoSuchBucket:
-            return
-        for one, outcome in zip(due, outcomes, strict=True):
-            if outcome is None:
-                result.count_expiration(one.what)
-            elif isinstance(outcome, ObjectLocked):
-                result.protected += 1
-            else:
-                result.record_failure(bucket, one.key, outcome)
+
+        def count(outcomes: Outcomes) -> None:
+            for one, outcome in zip(due, outcomes, strict=True):
+                if isinstance(outcome, ObjectLocked):
+                    result.protected += 1
+                elif isinstance(outcome, HoldfastError):
+                    result.record_failure(info.name, one.key, outcome)
+                else:
+                    result.count_expiration(one.what)
+
+        with suppress(NoSuchBucket):
+            await self._events.expire_batch(info, due, count)
 
     # ---- uploads ----
     async def _abort_uploads(

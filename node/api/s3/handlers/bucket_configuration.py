@@ -21,7 +21,7 @@ from node.api.s3.messages.xml_bodies import malformed_xml_error
 from node.api.s3.messages.xml_schema import Grammar
 from node.api.s3.types import Handler, Reply, Request, reply_from_xml, xml_reply
 from node.base import limits
-from node.base.config.feature_levels import COLD, SCALE
+from node.base.config.feature_levels import CHANGE_EVENTS, COLD, SCALE
 from node.base.errors import CodedError, NoSuchBucket
 from node.base.model import lifecycle_rules, notifications, replication
 from node.base.model.grants import ACL
@@ -395,6 +395,8 @@ async def put_notification(request: Request) -> Reply:
             )
         if rule.reports_reads:  # an older node would fail every write to the bucket
             await request.store.require_feature_level(SCALE, deadline=request.deadline)
+        if rule.names_tag_or_lifecycle_events:
+            await request.store.require_feature_level(CHANGE_EVENTS, deadline=request.deadline)
     notifications.remove_repeated_rules(document)
     request.document = xml_schema.serialize_document(document).encode()
     return await NOTIFICATION.put(request)

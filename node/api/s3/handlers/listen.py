@@ -17,7 +17,7 @@ from node.api.s3.messages import codec
 from node.api.s3.types import Reply, Request, Write
 from node.base import limits
 from node.base.errors import CodedError, NoSuchBucket
-from node.base.model import minio_events, notifications
+from node.base.model import event_names, minio_events
 from node.services.events.event_feed import EventFilter, LiveEvent
 from node.services.events.event_listeners import run_until_first_ends
 from node.services.identity.account_shares import get_caller_share
@@ -25,7 +25,7 @@ from node.services.identity.revocation import while_authorized
 
 KEEPALIVE_S = 10  # at most; writing is also how the server notices that a client has left
 _CHECK_S = 15.0  # for authorizing one batch of events
-_EVENTS = notifications.KNOWN | {"s3:BucketCreated:*", "s3:BucketRemoved:*"}
+_EVENTS = event_names.KNOWN | {"s3:BucketCreated:*", "s3:BucketRemoved:*"}
 _ALL_BUCKETS = "s3:ListenNotification"
 _HEADERS = (
     (b"Content-Type", b"text/event-stream"),
@@ -62,8 +62,8 @@ def _parse_filter(request: Request) -> EventFilter:
         if event not in _EVENTS:
             raise CodedError(
                 "InvalidArgument",
-                f"The event '{event[:100]}' is not supported. Holdfast reports created, removed and "
-                "accessed objects, and created and removed buckets.",
+                f"The event '{event[:100]}' is not supported. Holdfast reports created, removed, "
+                "tagged, expired and accessed objects, and created and removed buckets.",
                 ArgumentName="events",
             )
     prefix, suffix = request.query.get("prefix", ""), request.query.get("suffix", "")

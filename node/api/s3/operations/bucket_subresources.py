@@ -89,7 +89,8 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "s3:%sBucketNotification",
         bucket_configuration.NOTIFICATION.get,
         bucket_configuration.put_notification,
-        note="destinations are the configured webhooks; events report created, removed and accessed objects",
+        note="destinations are the configured webhooks; events report "
+        "created, removed, tagged, expired and accessed objects",
     ),
     define_subresource("GetBucketWebsite", "GET /bucket?website", website.CONFIGURATION.get),
     define_subresource(

@@ -128,14 +128,25 @@ class DeleteOperations(StoreOperations):
 
         Without `may_promote`, it also raises that if an older version would become current.
         """
+        gone = await self._expire(bucket, key, version, is_still_due, may_promote, deadline)
+        return gone is not None
+
+    async def _expire(
+        self,
+        bucket: str,
+        key: str,
+        version: str,
+        is_still_due: Callable[[Record, bool], bool],
+        may_promote: bool,
+        deadline: float,
+    ) -> Record | None:
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.set_for_key(bucket, key)
         if version:
             placed = KeyLocation(view, bucket, key)
-            gone = await self._delete_version(
+            return await self._delete_version(
                 placed, info, version, False, deadline, is_still_due, may_promote=may_promote
             )
-            return gone is not None
         now_ns = await self.cluster.trusted_clock.make_timestamp_ns()
 
         def condition(existing: Record | None) -> None:
@@ -146,8 +157,9 @@ class DeleteOperations(StoreOperations):
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)
             return records.replace(gone, system=LOCAL_ONLY)
 
-        await self.commits.commit(view, info, key, make, condition=condition, deadline=deadline)
-        return True
+        return await self.commits.commit(
+            view, info, key, make, condition=condition, deadline=deadline
+        )
 
     async def delete_batch(
         self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
@@ -184,8 +196,8 @@ class DeleteOperations(StoreOperations):
 
     async def expire_batch(
         self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
-    ) -> list[HoldfastError | None]:
-        """Expires each version. Returns None or the error for each.
+    ) -> list[Record | HoldfastError]:
+        """Expires each version. Returns for each what `delete` would, or the error.
 
         No older version becomes current, even one that was stored below a delete marker after it was listed.
         """
@@ -197,16 +209,9 @@ class DeleteOperations(StoreOperations):
                     raise PreconditionFailed()
 
             async def alone() -> Record | None:
-                if not await self.expire_version(
-                    bucket,
-                    one.key,
-                    one.version,
-                    one.is_still_due,
-                    may_promote=False,
-                    deadline=deadline,
-                ):
-                    raise PreconditionFailed()
-                return None
+                return await self._expire(
+                    bucket, one.key, one.version, one.is_still_due, False, deadline
+                )
 
             return BatchDeleteEntry(
                 key=one.key,
@@ -220,7 +225,7 @@ class DeleteOperations(StoreOperations):
         outcomes = await self.batch_deleter.delete_all(
             info, [removal(one) for one in expiries], deadline=deadline
         )
-        return [one if isinstance(one, HoldfastError) else None for one in outcomes]
+        return [PreconditionFailed() if one is None else one for one in outcomes]
 
     async def was_deleted_by_client(
         self, bucket: str, key: str, replica_id: str, *, deadline: float

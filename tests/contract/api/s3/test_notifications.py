@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
-from node.base.config.feature_levels import SCALE
+from node.base.config.feature_levels import CHANGE_EVENTS, SCALE
 from node.base.errors import Shed
 from node.base.model.notifications import NotificationEvent
 from node.cluster.quorum.cluster import Cluster
 from node.services.events import access_events
 from node.services.events.event_outbox import EventOutbox
+from node.services.events.notification_outbox import NotificationOutbox
 from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
 from tests.servers.process import until
 
@@ -132,7 +133,7 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
     put = make_s3_client(world).put_bucket_notification_configuration
     for wrong, response in (
         (queue("unknown", "ObjectCreated:*"), ("InvalidArgument", 400)),
-        (queue("hook", "ObjectTagging:*"), ("NotImplemented", 501)),
+        (queue("hook", "ObjectRestore:*"), ("NotImplemented", 501)),
         (queue("hook", "ObjectCreated:*", middle="x"), ("InvalidArgument", 400)),
         (
             queue("hook", "ObjectCreated:*") | {"QueueArn": "http://inside/"},
@@ -189,4 +190,93 @@ def test_read_events_wait_for_the_upgrade_of_all_nodes(
     monkeypatch.setattr(Cluster, "supports_feature_level", lambda _, level: level < SCALE)
     put = make_s3_client(world).put_bucket_notification_configuration
     document = {"QueueConfigurations": [queue("hook", "ObjectAccessed:*")]}
+    assert error_of(put, **AT, NotificationConfiguration=document) == ("InvalidRequest", 400)
+
+
+TAGS = {"Tagging": {"TagSet": [{"Key": "stage", "Value": "done"}]}}
+
+
+def test_tag_changes_go_only_to_rules_that_name_them(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    s3.put_object(**AT, Key="tagged", Body=b"1")
+    for names, wanted in (
+        (("ObjectCreated:*", "ObjectRemoved:*"), []),
+        (("ObjectTagging:*",), ["Put", "Delete"]),
+        (("ObjectTagging:Delete",), ["Delete"]),
+        (("ObjectCreated:PutTagging",), ["Put"]),
+    ):
+        configure(world, queue("hook", *names))
+        s3.put_object_tagging(**AT, Key="tagged", **TAGS)
+        s3.delete_object_tagging(**AT, Key="tagged")
+        assert error_of(s3.put_object_tagging, **AT, Key="missing", **TAGS) == ("NoSuchKey", 404)
+        assert queued() == [("hook", f"ObjectTagging:{name}", "tagged") for name in wanted]
+
+
+@pytest.mark.parametrize("in_batch", [False, True])
+def test_tag_changes_sort_between_the_creation_and_the_deletion(
+    world: S3TestServer, in_batch: bool
+) -> None:
+    """The version is current, noncurrent, current again and noncurrent again, so its record changes four times."""
+    s3, at = make_s3_client(world), {"Bucket": f"ordered-{in_batch:d}"}
+    s3.create_bucket(**at)
+    s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    names = ("ObjectCreated:*", "ObjectRemoved:*", "ObjectTagging:*")
+    document = {"QueueConfigurations": [queue("hook", *names)]}
+    s3.put_bucket_notification_configuration(**at, NotificationConfiguration=document)
+    QUEUED.clear()
+
+    def put() -> str:
+        return s3.put_object(**at, Key="k", Body=b"")["VersionId"]
+
+    def delete(version: str) -> None:
+        if in_batch:
+            s3.delete_objects(**at, Delete={"Objects": [{"Key": "k", "VersionId": version}]})
+        else:
+            s3.delete_object(**at, Key="k", VersionId=version)
+
+    def tag() -> None:
+        for _ in range(5):
+            s3.put_object_tagging(**at, Key="k", VersionId=version, **TAGS)
+
+    version = [put() for _ in range(3)][-1]
+    tag()
+    newer = put()
+    tag()
+    delete(newer)
+    tag()
+    put()
+    tag()
+    delete(version)
+    put()
+    orders = [event.order for event in QUEUED]
+    assert len(orders) == 28 and orders == sorted(set(orders))
+    about = [json.loads(event.record)["s3"]["object"] for event in QUEUED]
+    assert [each["sequencer"] for each in about] == orders
+    assert [each["versionId"] for each in about].count(version) == 22
+
+
+def test_tag_change_fails_if_its_event_cannot_be_stored(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    s3 = make_s3_client(world)
+    s3.put_object(**AT, Key="tagged", Body=b"1")
+    configure(world, queue("hook", "ObjectTagging:*"))
+
+    async def refuse(*_arguments: object) -> None:
+        raise Shed("the outbox is full")
+
+    monkeypatch.setattr(NotificationOutbox, "add", refuse)
+    assert error_of(s3.put_object_tagging, **AT, Key="tagged", **TAGS)[1] == 503
+
+
+@pytest.mark.parametrize(
+    "name", ["ObjectTagging:*", "LifecycleExpiration:Delete", "ObjectCreated:DeleteTagging"]
+)
+def test_tag_and_lifecycle_events_wait_for_the_upgrade_of_all_nodes(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr(Cluster, "supports_feature_level", lambda _, level: level < CHANGE_EVENTS)
+    configure(world, queue("hook", "ObjectCreated:*", "ObjectRemoved:Delete"))
+    put = make_s3_client(world).put_bucket_notification_configuration
+    document = {"QueueConfigurations": [queue("hook", name)]}
     assert error_of(put, **AT, NotificationConfiguration=document) == ("InvalidRequest", 400)

@@ -16,6 +16,7 @@ from node.base.protocol import drive_ops
 from node.services.jobs import ranges
 from node.services.jobs.controls import JobSettings
 from node.services.object_jobs import bucket_ranges, inventory_rows, lifecycle_actions
+from node.services.object_jobs.expiration_intents import INTENTS
 from node.services.rebalance import key_mover, source_drain
 from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
 from tests.unit.services.buckets.listings import count_rows_read
@@ -287,6 +288,7 @@ def test_a_scan_reads_only_what_its_rules_need(monkeypatch: pytest.MonkeyPatch) 
         assert costs[1]["messages"] <= 1.1 * costs[0]["messages"]
         assert {prefix for name, prefix in scans if name == "bucket"} == {b"logs/", b"old/"}
         others = sorted({prefix for name, prefix in scans if name != "bucket"})
+        others.remove(INTENTS.encode())  # once for the whole cluster
         assert [prefix.partition(b"/bucket/")[2] for prefix in others] == [b"up/", b"old/"]
 
     run(scenario)

@@ -1,0 +1,66 @@
+"""Finds out from a key's versions whether a lifecycle deletion with an unknown outcome has happened.
+
+A deleted version leaves no trace of who deleted it, so one that a client deleted meanwhile also counts as expired.
+"""
+
+from __future__ import annotations
+
+from node.base.model.buckets import BucketInfo
+from node.base.model.event_names import EXPIRED, EXPIRED_WITH_MARKER
+from node.base.model.listings import ListedVersion, ListRequest
+from node.base.model.replication import LOCAL_ONLY
+from node.base.model.versions import VERSIONING, sort_key_of, version_id_or_null
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.base.protocol.record import Record, RecordKind
+from node.services.object_jobs.expiration_intents import Deletion, PlannedDeletion
+from node.services.objects.store import ObjectStore
+
+
+def is_lifecycle_marker(record: Record) -> bool:
+    return record.kind == RecordKind.MARKER and LOCAL_ONLY.items() <= record.system.items()
+
+
+async def find_deletion(
+    objects: ObjectStore, info: BucketInfo, planned: PlannedDeletion, *, deadline: float
+) -> Deletion | None:
+    """Returns the deletion if it has happened. Its batch must have ended. Raises Unavailable."""
+    key, old = planned.key, planned.record
+    if not planned.version and VERSIONING in info.settings:
+        if marker := await _find_marker_above(objects, info.name, planned, deadline):
+            return Deletion(key, EXPIRED_WITH_MARKER, _as_created(marker, old))
+        if old.version_id:
+            return None  # only a null version can have expired before versioning began
+    found = await objects.find_version(info.name, key, version_id_or_null(old), deadline=deadline)
+    # A later null version has the same id. If it was written directly on top, a client overwrote the old one.
+    if found is not None and (found.mtime_ns == old.mtime_ns or found.base == old.epoch):
+        return None
+    return Deletion(key, EXPIRED, old)
+
+
+async def _find_marker_above(
+    objects: ObjectStore, bucket: str, planned: PlannedDeletion, deadline: float
+) -> ListedVersion | None:
+    """Returns the oldest delete marker that lifecycle has created after the version."""
+    key, oldest = planned.key, None
+    request = ListRequest(prefix=key)
+    while True:
+        page = await objects.version_lister.list_page(
+            bucket, request, last_key=key, deadline=deadline
+        )
+        for version in page.versions:
+            if sort_key_of(version.record) >= sort_key_of(planned.record):
+                return oldest
+            if is_lifecycle_marker(version.record):
+                oldest = version
+        if not page.next_key:
+            return oldest
+        request = ListRequest(prefix=key, after=page.next_key, after_id=page.next_version)
+
+
+def _as_created(marker: ListedVersion, old: Record) -> Record:
+    """A marker that is no longer current has lost its epoch, and its event must precede those of the later writes."""
+    if marker.is_latest:
+        return marker.record
+    epoch = ep.make_epoch(ep.epoch_number(old.epoch) + 1, bytes(ep.ATTEMPT_BYTES))
+    return records.replace(marker.record, epoch=epoch, bucket_generation=old.bucket_generation)
