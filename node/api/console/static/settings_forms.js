@@ -15,7 +15,13 @@ const STATUS = { "": "Disabled", Enabled: "Enabled" };
 const RULE_STATUS = { Enabled: "Enabled", Disabled: "Disabled" };
 const enabled = (rule) => rule.status === "Enabled";
 const ifEnabled = (status) => (status === "Enabled" ? status : "");
-const EVENTS = { "s3:ObjectCreated:*": "All object create events", "s3:ObjectRemoved:*": "All object removal events" };
+// A choice with several event names has them separated by spaces.
+const EVENTS = {
+  "s3:ObjectCreated:*": "All object create events", "s3:ObjectRemoved:*": "All object removal events",
+  "s3:ObjectCreated:* s3:ObjectRemoved:*": "All create and removal events",
+  "s3:LifecycleExpiration:*": "All lifecycle expiration events", "s3:ObjectTagging:*": "All object tagging events",
+  "s3:ObjectCreated:* s3:ObjectRemoved:* s3:LifecycleExpiration:* s3:ObjectTagging:*": "All of these events",
+};
 const OTHER_KEY = "(other)";
 
 export const ENABLE_OBJECT_LOCK = {
@@ -142,22 +148,21 @@ export const FORMS = {
     },
   },
   events: {
-    title: "Event notifications", about: "Notify a webhook when objects are created or removed.",
+    title: "Event notifications", about: "Notify a webhook when objects are created, removed, expired or tagged.",
     operation: "BucketNotificationConfiguration", empties: true, what: "webhook",
     fields: [
       { name: "queue", label: "Webhook", required: true, hint: "A name from HOLDFAST_WEBHOOKS" },
-      { name: "event", label: "Event types", options: { ...EVENTS, both: "All create and removal events" } },
+      { name: "event", label: "Event types", options: EVENTS },
       { name: "prefix", label: "Prefix" },
       { name: "suffix", label: "Suffix" },
     ],
     read: (tree) => all(tree, "QueueConfiguration").map((rule) => {
       const filter = (wanted) => one(all(rule.Filter?.[0]?.S3Key?.[0], "FilterRule").find((each) => one(each, "Name").toLowerCase() === wanted), "Value");
-      const events = all(rule, "Event");
-      return { id: one(rule, "Id"), queue: one(rule, "Queue").split(":").at(-1), event: events.length > 1 ? "both" : events[0], prefix: filter("prefix"), suffix: filter("suffix") };
+      return { id: one(rule, "Id"), queue: one(rule, "Queue").split(":").at(-1), event: all(rule, "Event").join(" "), prefix: filter("prefix"), suffix: filter("suffix") };
     }),
     write: (rules) => x("NotificationConfiguration", rules.map((rule) => x("QueueConfiguration",
       some("Id", rule.id), x("Queue", `arn:aws:sqs:us-east-1:000000000000:${rule.queue}`),
-      (rule.event === "both" ? Object.keys(EVENTS) : [rule.event]).map((each) => x("Event", each)),
+      list(rule.event).map((each) => x("Event", each)),
       (rule.prefix || rule.suffix) && x("Filter", x("S3Key", ["prefix", "suffix"].map((each) => rule[each] && x("FilterRule", x("Name", each), x("Value", rule[each])))))))),
   },
   replication: {
