@@ -96,6 +96,62 @@ def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch
     assert targets.history() == {"JobBlocked": ONCE} and "hook" in targets.text[MAIL]
 
 
+@pytest.mark.ci_cases("limit")
+@pytest.mark.parametrize("remedy", ["receiver", "limit", "drop"])
+def test_a_queue_of_events_is_reported_before_it_is_full(targets, monkeypatch, remedy):
+    settings, received = SimulatedCluster.settings, set()
+    changed = {"webhooks": {"hook": Secret("http://hook.invalid/")}, "event_queue_limit": 100}
+    is_up = False
+
+    async def post_json(_client, _url, data, _authorization=""):
+        if not is_up:
+            raise Unavailable("connection refused")
+        received.add(json.loads(data)["Records"][0]["s3"]["object"]["key"])
+        return 200
+
+    monkeypatch.setattr(HttpClient, "post_json", post_json)
+    monkeypatch.setattr(
+        SimulatedCluster, "settings", lambda *given: replace(settings(*given), **changed)
+    )
+
+    async def scenario(world):
+        nonlocal is_up
+
+        async def put(*numbers):
+            requests = (world.client.request(1 + n % 2, "PUT", f"/photos/{n}") for n in numbers)
+            return {(await request).status for request in requests}
+
+        await world.start()
+        await world.client.request(1, "PUT", "/photos")
+        await world.client.request(1, "PUT", "/photos", query=[("notification", "")], body=RULE)
+        assert await put(*range(10)) == {200}
+        await targets.wait_for(world, "FIRING EventQueueFilling")
+        assert await put(*range(10, 100)) == {200}
+        await targets.wait_for(world, "FIRING EventQueueFull")
+        assert ("EventQueueFull", "hook") in await list_actions(world, 2)
+        assert await put(*range(100, 108)) == {503}  # in every worker of both nodes
+        assert (await world.client.request(2, "HEAD", "/photos/100")).status == 404
+        if remedy != "receiver":
+            changed.update(
+                {"event_queue_limit": 200}
+                if remedy == "limit"
+                else {"drop_events_when_full": ("hook",)}
+            )
+            for node in world.boxes:
+                world.kill(node)
+                await world.until(world.all_serving, 60)
+            await asyncio.sleep(20)
+            assert await put(200, 201) == {200}
+        is_up = True
+        await asyncio.sleep(300)
+        await targets.wait_for(world, "RESOLVED EventQueueFilling")
+        assert received == set(map(str, [*range(100), *([200, 201] if remedy == "limit" else [])]))
+        assert await put(300, 301) == {200} and await list_actions(world, 2) == []
+
+    simulate(scenario, seed=1, nodes=2, drives=1, workers=2, console=True)
+    assert targets.history()["EventQueueFull"] == ONCE
+
+
 @pytest.mark.parametrize("workers", [1, 2])
 def test_housekeeping_that_keeps_failing_in_any_process_is_reported(targets, monkeypatch, workers):
     async def run_once(log):

@@ -48,18 +48,19 @@ class NotificationOutbox:
     def _get_max_wait_s(self) -> float:
         return MAX_WAIT_S if self._cluster.supports_feature_level(EVENT_PAGES) else 0.0
 
-    def _is_full(self, event: NotificationEvent) -> bool:
-        return get_queue_level(self._cluster, event.target) == QueueLevel.FULL
+    def _is_full(self, target: str) -> bool:
+        return get_queue_level(self._cluster, target) == QueueLevel.FULL
+
+    def is_refusing(self, target: str) -> bool:
+        return self._is_full(target) and target not in self._dropping
 
     def require_room(self, target: str) -> None:
-        """Raises Shed if the target's queue is full and refuses events."""
-        is_full = get_queue_level(self._cluster, target) == QueueLevel.FULL
-        if is_full and target not in self._dropping:
+        if self.is_refusing(target):
             raise Shed(f"too many events are waiting for delivery to {target}")
 
     async def add(self, events: tuple[NotificationEvent, ...], share: Share | None) -> None:
         """Stores events durably. Raises Unavailable or Shed."""
-        if full := [event for event in events if self._is_full(event)]:
+        if full := [event for event in events if self._is_full(event.target)]:
             for event in full:
                 self.require_room(event.target)
             self._count_dropped(full)

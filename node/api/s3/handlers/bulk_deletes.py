@@ -6,7 +6,7 @@ from iam.errors import AuthError
 from node.api.s3 import errors
 from node.api.s3.authorization.effect_keys import spell_etag, with_effect
 from node.api.s3.handlers import object_lock
-from node.api.s3.handlers.steps.events import queue_removal_events
+from node.api.s3.handlers.steps.events import queue_removal_events, require_event_room
 from node.api.s3.handlers.steps.gated_changes import admit_change, note_deleted_keys
 from node.api.s3.key_spellings import find_meant_key
 from node.api.s3.messages import xml_bodies
@@ -61,6 +61,7 @@ async def _authorize_deletion(
     key = await find_meant_key(request, request.bucket, entry.key)
     single = with_effect(request, {"s3:if-match": spell_etag(entry.etag)} if entry.etag else {})
     await single.authorize(action, request.bucket, key, version)
+    await require_event_room(request, key, version)
     return DeleteRequest(
         key=key,
         version=version,

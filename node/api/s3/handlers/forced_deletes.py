@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from node.api.s3.authorization.effect_keys import with_effect
 from node.api.s3.handlers import buckets
-from node.api.s3.handlers.steps.events import queue_removal_events
+from node.api.s3.handlers.steps.events import queue_removal_events, require_event_room
 from node.api.s3.key_spellings import drops_slashes
 from node.api.s3.types import Reply, Request
 from node.base import limits
@@ -103,6 +103,7 @@ async def _delete_versions(
     ]
     async for one in iter_in_slices(deletions, request.services.clock.monotonic):
         await with_effect(request, {}).authorize(action, request.bucket, one.key, one.version)
+        await require_event_room(request, one.key, one.version)
     outcomes = await request.store.delete_batch(
         request.bucket, deletions, deadline=request.deadline
     )

@@ -19,7 +19,7 @@ from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.authorization.reauthorization import check_upload
 from node.api.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
 from node.api.s3.handlers.objects import parse_new_object_attributes
-from node.api.s3.handlers.steps.events import queue_event_notification
+from node.api.s3.handlers.steps.events import queue_event_notification, require_event_room
 from node.api.s3.handlers.steps.gated_changes import admit_change
 from node.api.s3.key_spellings import resolve_key
 from node.api.s3.messages import encryption, header_support, xml_schema
@@ -66,6 +66,7 @@ async def post_object(request: Request) -> Reply:
     fields = await form.read_fields()
     policy = await _authorize_form(request, form, fields)
     await admit_change(request)
+    await require_event_room(request, request.key)
     new = await parse_new_object_attributes(request)
     async with while_authorized(request.services.clock, partial(check_upload, request)):
         record = await _store_uploaded_file(request, form, policy, new)

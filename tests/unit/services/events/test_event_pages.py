@@ -16,6 +16,7 @@ from node.base.limits import EVENTS_INTERVAL_S
 from node.base.model.notifications import NotificationEvent
 from node.services.documents.store import DocumentCorrupt
 from node.services.events import event_outbox, event_overflow, event_pages
+from node.services.events.event_backlog import EventBacklog, OutboxDocument
 from node.services.events.event_pages import MARKER, PAGES
 from tests.fakes.event_cluster import EventCluster
 from tests.fakes.in_process_cluster import NodePoweredOff, simulate_with
@@ -247,6 +248,16 @@ def test_random_faults_lose_no_event_and_keep_the_order(seed):
         world.check_order()
 
     simulate_with(Receivers, scenario, seed=seed)
+
+
+def test_an_event_is_moved_only_once_no_earlier_one_can_turn_up():
+    backlog = EventBacklog()
+    first, second, third = (NotificationEvent("a", "bucket", "k", n, 0.0, "{}") for n in "123")
+    for found, expected in ((first, []), (third, [first]), (second, [first, second, third])):
+        backlog.begin_poll()
+        backlog.update_document(found.order, OutboxDocument(1, (found,)))
+        backlog.complete_poll(0.0)
+        assert backlog.list_confirmed_events(("a", "bucket", "k")) == expected
 
 
 def test_a_leader_notices_what_another_has_moved():

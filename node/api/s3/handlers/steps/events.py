@@ -7,10 +7,40 @@ from contextlib import asynccontextmanager, suppress
 
 from node.api.s3.types import Request
 from node.base.errors import HoldfastError
-from node.base.model.notifications import NOTIFICATION, RequestOrigin
+from node.base.model.event_names import TAGS_DELETED, TAGS_PUT
+from node.base.model.notifications import NOTIFICATION, RequestOrigin, parse_stored_rules
+from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record
 
 _HEADER_CHARACTERS = 512  # of the client's headers in an event
+_EVENTS_OF_OPERATIONS = {
+    "PutObject": "ObjectCreated:Put",
+    "PostObject": "ObjectCreated:Post",
+    "CopyObject": "ObjectCreated:Copy",
+    "CompleteMultipartUpload": "ObjectCreated:CompleteMultipartUpload",
+    "DeleteObject": "ObjectRemoved:Delete",
+    "DeleteObjects": "ObjectRemoved:Delete",
+    "ForceDeleteObject": "ObjectRemoved:Delete",
+    "ForceDeleteBucket": "ObjectRemoved:Delete",
+    "PutObjectTagging": TAGS_PUT,
+    "DeleteObjectTagging": TAGS_DELETED,
+}
+
+
+async def require_event_room(request: Request, key: str, version: str = "") -> None:
+    """Raises Shed if a full queue would refuse the event of a change, which is better not made without it."""
+    store = request.store
+    event = _EVENTS_OF_OPERATIONS.get(request.operation.name if request.operation else "")
+    if event is None or not any(map(store.outbox.is_refusing, request.services.webhooks)):
+        return
+    info = await store.get_cached_bucket(request.bucket, deadline=request.deadline)
+    if info is None or NOTIFICATION not in info.settings:
+        return
+    if event == "ObjectRemoved:Delete" and not version and VERSIONING in info.settings:
+        event = "ObjectRemoved:DeleteMarkerCreated"
+    for rule in parse_stored_rules(info.settings[NOTIFICATION]):
+        if rule.matches(event, key, as_minio=store.webhook_format is not None):
+            store.outbox.require_room(rule.target)
 
 
 async def queue_event_notification(request: Request, event: str, record: Record) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from node.api.s3.authorization.condition_keys import set_condition_keys
+from node.api.s3.handlers.steps.events import require_event_room
 from node.api.s3.handlers.steps.gated_changes import READ_METHODS, run_change
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
@@ -30,7 +31,11 @@ async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T
     """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
     assert request.operation is not None
     try:
-        if request.method in READ_METHODS or (gate := request.services.write_gate) is None:
+        if request.method in READ_METHODS:
+            return await handler(request)
+        if request.services.webhooks and request.key:
+            await require_event_room(request, request.key, request.query.get("versionId", ""))
+        if (gate := request.services.write_gate) is None:
             return await handler(request)
         return await run_change(request, handler, gate)
     except (NoSuchKey, NoSuchVersion):
