@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from node.base.limits import BOOTSTRAP_REPORT_S
 from node.cluster.drives.monitored_drive import DriveState
 from tests.sim.client import Client
 from tests.sim.sample_requests import CONSOLE_PORT, call_iam
@@ -177,15 +178,19 @@ def test_a_drive_that_never_spins_up_is_hung_and_then_stays_under_test(drives, s
     assert simulate(scenario, seed=3, nodes=1, drives=drives).anomalies == []
 
 
-def test_a_resting_drive_that_is_emptied_is_noticed_without_a_request():
+@pytest.mark.parametrize("seed", [4, 5])  # the drives are reviewed late, or within milliseconds
+def test_a_resting_drive_that_is_emptied_is_noticed_without_a_request(seed):
     async def scenario(world):
         await start_with_an_object(world)
         await wait_for_rest(world)
         names = world.drive(1, 1).disk.root.names
         names.clear()
-        await world.until(lambda: "format.json" in names, 4)  # it is replaced within milliseconds
+        await world.until(
+            lambda: list_statuses(world)[0].state is not DriveState.ONLINE or bool(names), 4
+        )
+        await world.until(lambda: "format.json" in names, 2 * BOOTSTRAP_REPORT_S)
 
-    assert simulate(scenario, seed=4, nodes=1, drives=2).anomalies == []
+    assert simulate(scenario, seed=seed, nodes=1, drives=2).anomalies == []
 
 
 def test_resting_drives_wake_only_for_an_expiry_or_a_scrub_that_is_due(monkeypatch):
