@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.base.limits import MAX_CONNECTIONS, MAX_EVENTS_CONCURRENCY
+from node.base.limits import MAX_CONNECTIONS
 from node.runtime.guard.policy import PEER_METHODS, STREAMS
 
 _BASE_FILES = 512  # listeners, peer lanes, remote targets and the event loop
@@ -15,7 +15,7 @@ _FILES_PER_HANDOFF = 3
 
 def estimate_open_files(workers: int, drives: int) -> int:
     """Returns the need of the main process at full load. The limit is per process, and the others need less."""
-    connections = 2 * MAX_CONNECTIONS + MAX_EVENTS_CONCURRENCY  # S3, console and webhooks
+    connections = 2 * MAX_CONNECTIONS  # the S3 and console ports
     shard_streams = sum(PEER_METHODS[name].max_running for name in STREAMS)
     per_worker = _FILES_PER_WORKER + drives * _FILES_PER_HANDOFF
     for_workers = workers * per_worker if workers > 1 else 0
