@@ -201,6 +201,7 @@ def test_a_rejected_event_in_a_page_blocks_only_its_key(status):
     simulate_with(Receivers, scenario)
 
 
+@pytest.mark.system
 @pytest.mark.ci_cases("1", "2", "3", "4")
 @pytest.mark.parametrize("seed", range(1, 41))
 def test_random_faults_lose_no_event_and_keep_the_order(seed):
