@@ -135,6 +135,8 @@ def measure_rates(nodes: int, events: int) -> dict[str, float]:
     for delay_s in (0.0, SLOW_RESPONSE_S):
         with start_with_webhook(nodes, events) as (cluster, webhook):
             queue_events(cluster, events)
+            cluster.stop()  # ends the backoff, which would last for minutes
+            cluster.start()
             rates.append(deliver_events(webhook, events, delay_s))
     return {"responds at once": rates[0], "takes 50 ms": rates[1], "share": rates[1] / rates[0]}
 
@@ -148,7 +150,7 @@ CASES = [
     Case(
         name="backlog",
         counts="queued events",
-        sizes=Sizes(small=100, default=50_000, full=500_000),
+        sizes=Sizes(small=100, default=20_000, full=500_000),
         measure=measure_backlog,
         figures=[
             Figure("CPU per delete and queued event", "ms", max_ratio=2),
@@ -161,7 +163,7 @@ CASES = [
         Case(
             name=name,
             counts="queued events",
-            sizes=Sizes(small=100, default=30_000, full=100_000),
+            sizes=Sizes(small=100, default=20_000, full=100_000),
             measure=lambda events, nodes=nodes: measure_rates(nodes, events),
             figures=RATES,
         )
