@@ -341,7 +341,7 @@ class DeclaredSettings:
         parsers.parse_event_queue_limit,
         Scope.INHERITED,
         default="5000000",
-        help="events that may wait for each webhook",
+        help="events that may wait for each webhook, from 100 to 100000000",
     )
     drop_events_when_full: tuple[str, ...] = setting(
         parsers.parse_names,

@@ -58,9 +58,9 @@ CODES = {
     "ClockJumped": Definition("warning", "set the clock if it is wrong; if it is right, run `holdfast clock confirm`"),
     "JobBlocked": Definition("warning", "remove that cause, and the job continues; see `holdfast jobs`"),
     "JobFailing": Definition("warning", "remove that cause; `holdfast logs` on that node has the full error"),
-    "EventQueueFilling": Definition("warning", "repair the receiver or make it faster; see `holdfast jobs`"),
+    "EventQueueFilling": Definition("warning", "remove the cause that `holdfast jobs` shows, or speed up the receiver"),
     "EventQueueFull": Definition(
-        "critical", "repair the receiver, or raise HOLDFAST_EVENT_QUEUE_LIMIT and restart the nodes"
+        "critical", "remove the cause that `holdfast jobs` shows, or raise HOLDFAST_EVENT_QUEUE_LIMIT and restart"
     ),
     "ReplicationCollision": Definition(
         "warning",

@@ -2,7 +2,7 @@
 
 The index changes only by the documents that changed. Events are grouped into lanes, one for each key and target.
 A lane is in one place at a time: in the queue of its target and size class (oldest first), delayed, or taken by a
-sender.
+sender. Lanes that have failed rotate in queues of their own, so that a few bad events cannot use up every retry.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ class SizeClass(enum.IntEnum):
     LARGE = 3
 
 
+_QueueName = tuple[str, SizeClass, bool]  # the target, and whether the lanes have failed
+_QueueEntry = tuple[int, float, LaneName]  # the poll that ended a delay or 0, and the event's time
 _MAX_BYTES = (16 * KIB, 128 * KIB, 1 * MIB)  # of each class but the last
 
 # Takes a target, the size class of a lane's next event, and the time of that event.
@@ -64,7 +66,7 @@ class EventBacklog:
         self._documents: dict[str, OutboxDocument] = {}
         self._events: dict[EventName, _QueuedEvent] = {}
         self._lanes: dict[LaneName, list[_QueuedEvent]] = {}  # undelivered events in write order
-        self._queues: dict[tuple[str, SizeClass], list[tuple[float, LaneName]]] = {}  # heaps
+        self._queues: dict[_QueueName, list[_QueueEntry]] = {}  # heaps
         self._delayed: list[tuple[float, LaneName]] = []  # a heap by monotonic retry time
         self._unconfirmed: list[LaneName] = []  # lanes whose events only one poll has found
         self._ages: list[tuple[float, EventName]] = []  # a heap that may hold finished events
@@ -113,10 +115,10 @@ class EventBacklog:
         """Queues the lanes that this poll has confirmed, and those whose delay is over at `now` (monotonic)."""
         self._completed_poll = self._poll
         lanes, self._unconfirmed = self._unconfirmed, []
-        while self._delayed and self._delayed[0][0] <= now:
-            lanes.append(heapq.heappop(self._delayed)[1])
         for lane in lanes:
             self.return_lane(lane)
+        while self._delayed and self._delayed[0][0] <= now:
+            self.return_lane(heapq.heappop(self._delayed)[1], has_failed=True)
 
     def _add_event(self, event: NotificationEvent) -> _QueuedEvent:
         key = event.deduplication_key
@@ -131,13 +133,13 @@ class EventBacklog:
 
     # ---- sending ----
     def has_lane_to_send(self, may_send: MaySend) -> bool:
-        return any(may_send(*name, queue[0][0]) for name, queue in self._queues.items())
+        return any(may_send(*name[:2], queue[0][1]) for name, queue in self._queues.items())
 
     def take_lane(self, may_send: MaySend) -> tuple[LaneName, SizeClass] | None:
         """Takes the oldest lane of the next queue for which `may_send` is true."""
         for name, queue in self._queues.items():
-            if may_send(*name, queue[0][0]):
-                _, lane = heapq.heappop(queue)
+            if may_send(*name[:2], queue[0][1]):
+                *_, lane = heapq.heappop(queue)
                 del self._queues[name]
                 if queue:
                     self._queues[name] = queue  # it goes last, so that the queues alternate
@@ -146,11 +148,12 @@ class EventBacklog:
 
     def take_target_lanes(self, target: str) -> list[LaneName]:
         """Takes the target's queued lanes, oldest first, and those that are delayed."""
-        queued = [one for size in SizeClass for one in self._queues.pop((target, size), ())]
+        names = [name for name in self._queues if name[0] == target]
+        queued = sorted(one[1:] for name in names for one in self._queues.pop(name))
         delayed = [lane for _, lane in self._delayed if lane[0] == target]
         if delayed:
             self._delayed = sorted(one for one in self._delayed if one[1][0] != target)
-        return delayed + [lane for _, lane in sorted(queued)]
+        return delayed + [lane for _, lane in queued]
 
     def list_confirmed_events(self, lane: LaneName) -> list[NotificationEvent]:
         """Returns the events that `get_next_event` would return, one after the other."""
@@ -178,7 +181,9 @@ class EventBacklog:
         if not self.waiting[event.target]:
             del self.waiting[event.target]
 
-    def return_lane(self, lane: LaneName, retry_at: float | None = None) -> None:
+    def return_lane(
+        self, lane: LaneName, retry_at: float | None = None, *, has_failed: bool = False
+    ) -> None:
         """Puts a lane back that was taken. With `retry_at` (monotonic), it waits for the first poll after that."""
         if not self._lanes[lane]:
             del self._lanes[lane]
@@ -187,8 +192,9 @@ class EventBacklog:
         elif (event := self.get_next_event(lane)) is None:
             self._unconfirmed.append(lane)
         else:
-            queue = self._queues.setdefault((lane[0], classify_size(event.size_bytes)), [])
-            heapq.heappush(queue, (event.time_s, lane))
+            name = lane[0], classify_size(event.size_bytes), has_failed
+            entry = self._poll if has_failed else 0, event.time_s, lane
+            heapq.heappush(self._queues.setdefault(name, []), entry)
 
     # ---- cleanup and metrics ----
     def iter_outdated_documents(self) -> Iterator[tuple[str, OutboxDocument]]:

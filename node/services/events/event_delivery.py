@@ -7,8 +7,8 @@ removed from its document after delivery, so delivery is at least once across cr
 
 The `EventSender` decides how many deliveries run at once, and may pass them to other nodes.
 
-An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
-event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
+An unreachable target is retried with exponential backoff. If a target rejects an event, or keeps failing for it while
+it takes others, only that key backs off. An event that is undelivered after EVENTS_KEEP_S is dropped and logged.
 
 Notifications that pile up move into pages (node.services.events.event_overflow). While nothing can be sent, polls are
 spaced by the number of outbox documents, so a full outbox costs no more than a nearly empty one.
@@ -43,6 +43,7 @@ EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
 STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
 STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
+MAX_LOGGED_KEYS = 100  # of one target at a time
 _SUBJECT = "queue"
 
 _TakenLane = tuple[EventBacklog, LaneName, SizeClass]
@@ -102,6 +103,14 @@ class _Backoff:
 
 
 @dataclass(slots=True)
+class _FailedKey:
+    """`successes` is the target's count at the key's first failure. `backoff` begins once the key is to blame."""
+
+    successes: int
+    backoff: _Backoff = field(default_factory=_Backoff)
+
+
+@dataclass(slots=True)
 class DeliveryStatus:
     """The number of queued events by target, and the current failure. Only the leader node fills it in.
 
@@ -119,7 +128,8 @@ class _DeliveryState:
 
     backlog: EventBacklog = field(default_factory=EventBacklog)  # of the outboxes
     target_backoffs: dict[str, _Backoff] = field(default_factory=dict)
-    key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
+    failed_keys: dict[str, dict[LaneName, _FailedKey]] = field(default_factory=dict)  # by target
+    successes: Counter[str] = field(default_factory=Counter)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     senders: set[asyncio.Future[None]] = field(default_factory=set)
     sender_ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -240,7 +250,7 @@ class DeliveryJob:
         self._update_status(state)
         waiting = self.status.waiting
         state.problems = {t: text for t, text in state.problems.items() if waiting[t]}
-        state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if waiting[t]}
+        state.failed_keys = {t: its for t, its in state.failed_keys.items() if waiting[t]}
         self._report_failing_targets()
 
     async def _store_progress(self, state: _DeliveryState) -> None:
@@ -253,7 +263,7 @@ class DeliveryJob:
         if self._overflow is not None:
             waiting = waiting + self._overflow.count_waiting()
             times.append(self._overflow.loaded.find_oldest_time_s())
-            self._overflow.monitor.update(waiting)
+            self._overflow.update_levels(waiting, state.backlog)
         self.status.waiting = waiting
         self._observer.set_backlog(waiting.total())
         oldest_s = min((time_s for time_s in times if time_s is not None), default=None)
@@ -264,7 +274,9 @@ class DeliveryJob:
         if not waiting:
             progress.finish()
         for (target, bucket), count in state.expired.items():
-            self._log.warning("event dropped", target=target, bucket=bucket, count=count)
+            self._log.warning(
+                "event dropped", target=target, bucket=bucket, count=count, reason="too old"
+            )
         state.expired.clear()
 
     # ---- sending ----
@@ -383,26 +395,37 @@ class DeliveryJob:
         failure = await self._sender.deliver(event)
         if failure is None or failure.is_final or not failure.affects_target:
             state.target_backoffs.pop(target, None)
-        if failure is None or failure.is_final:
-            self._record_event_outcome(state, backlog, event, "dropped" if failure else "delivered")
-            if target in state.problems and not state.key_backoffs.get(target):
-                del state.problems[target]
-                self._report_failing_targets()
-            return None
-        if failure.affects_target:
-            backoff = state.target_backoffs.setdefault(target, _Backoff())
+        if failure is not None and not failure.is_final:
+            return self._record_failure(state, lane, failure)
+        state.successes[target] += 1
+        self._record_event_outcome(state, backlog, event, "dropped" if failure else "delivered")
+        if target in state.problems and not state.failed_keys.get(target):
+            del state.problems[target]
+            self._report_failing_targets()
+        return None
+
+    def _record_failure(
+        self, state: _DeliveryState, lane: LaneName, failure: DeliveryFailure
+    ) -> float:
+        """Starts the backoff of the target or of the key, and returns when to retry the key (monotonic)."""
+        (target, bucket, key), now = lane, self._clock.monotonic()
+        keys = state.failed_keys.setdefault(target, {})
+        failed = keys.setdefault(lane, _FailedKey(state.successes[target]))
+        if failure.affects_target and failed.successes == state.successes[target]:
+            state.target_backoffs.setdefault(target, _Backoff()).record_failure(now)
         else:
-            backoff = state.key_backoffs.setdefault(target, {}).setdefault(lane, _Backoff())
-        backoff.record_failure(self._clock.monotonic())
+            if not failed.backoff.failures and len(keys) <= MAX_LOGGED_KEYS:
+                self._log.warning("event rejected", bucket=bucket, key=key, reason=failure.text)
+            failed.backoff.record_failure(now)
         self._observer.count_delivery("failed")
         state.problems[target] = failure.text
         self._report_failing_targets()
-        return 0.0 if failure.affects_target else backoff.until
+        return failed.backoff.until
 
     def _record_event_outcome(
         self, state: _DeliveryState, backlog: EventBacklog, event: NotificationEvent, outcome: str
     ) -> None:
-        state.key_backoffs.get(event.target, {}).pop(event.deduplication_key[:3], None)
+        state.failed_keys.get(event.target, {}).pop(event.deduplication_key[:3], None)
         backlog.finish_event(event)
         self._observer.count_delivery(outcome)
         self._job.track(_SUBJECT).add(1)

@@ -19,6 +19,7 @@ from node.services.events.event_outbox import count_node_documents
 from node.services.events.event_pages import EventPages, measure_events, split_into_pages
 from node.services.events.queue_levels import QueueMonitor
 
+CROWDED_SHARE = 0.25  # of an outbox; the rest takes the events of a poll or a change of leader
 LOADED_BYTES = 32 * MIB  # of all targets; events that a target rejects stay among them
 LOADED_PAGES_PER_POLL = 16  # for each target
 LOADED_EVENTS_WHILE_FAILING = 1000  # more than one, because a target may fail for just that event
@@ -43,13 +44,16 @@ class EventOverflow:
         self._loaded_bytes: dict[str, dict[str, int]] = {}  # by target and page
         self._next_check_at = 0.0
         self._pages.reset()
-        self.monitor.update({})
+        self.monitor.update({}, 0.0)
 
     def has_pages(self, target: str) -> bool:
         return target in self._loaded_bytes or self._pages.has_unread(target)
 
     def count_waiting(self) -> Counter[str]:
         return self.loaded.waiting + Counter(self._pages.count_unread())
+
+    def update_levels(self, waiting: Counter[str], outboxes: EventBacklog) -> None:
+        self.monitor.update(waiting, self._measure_fullest_outbox(outboxes))
 
     async def check_marker(self, *, has_outbox_events: bool) -> None:
         """Raises PagesChanged if an event may be missing from the outboxes because another leader has moved it."""
@@ -60,7 +64,7 @@ class EventOverflow:
 
     async def advance(self, outboxes: EventBacklog, failing: Container[str]) -> None:
         """Moves and loads events after a poll. An error affects only its target, and appears in `failures`."""
-        is_crowded = self._is_crowded(outboxes)
+        is_crowded = self._measure_fullest_outbox(outboxes) >= CROWDED_SHARE
         may_start = is_crowded and self._cluster.supports_feature_level(EVENT_PAGES)
         failures = {}
         for target in sorted({*outboxes.waiting, *self._pages.count_unread()}):
@@ -80,10 +84,9 @@ class EventOverflow:
         self.loaded.begin_poll()  # its events were confirmed before they were moved
         self.loaded.complete_poll(self._cluster.clock.monotonic())
 
-    def _is_crowded(self, outboxes: EventBacklog) -> bool:
-        """Returns whether an outbox is a quarter full. The rest takes the events of a poll or a change of leader."""
+    def _measure_fullest_outbox(self, outboxes: EventBacklog) -> float:
         used = Counter(name.rpartition("/")[0] for name in outboxes.documents)
-        return 4 * max(used.values(), default=0) >= count_node_documents(self._cluster)
+        return max(used.values(), default=0) / count_node_documents(self._cluster)
 
     async def _move_events(self, outboxes: EventBacklog, target: str) -> None:
         if self.count_waiting()[target] >= self.monitor.limit + OVERSHOOT_EVENTS:

@@ -7,6 +7,8 @@ reserves, because the delivery job holds all outbox documents in memory, so two 
 
 from __future__ import annotations
 
+import asyncio
+from collections import Counter
 from collections.abc import Collection
 from zlib import crc32
 
@@ -17,12 +19,14 @@ from node.base.model.notifications import NotificationEvent
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.guard.shares import Share
 from node.runtime.interfaces import Rng
+from node.runtime.observe.log import get_logger
 from node.runtime.observe.metrics.buckets import DeliveryMetrics
 from node.services.documents.store import DocumentStore
 from node.services.events.event_outbox import EVENTS, EventOutbox
 from node.services.events.queue_levels import QueueLevel, get_queue_level
 
 RESERVES = 16  # and one for root
+LOG_INTERVAL_S = 10.0  # for dropped events
 MAX_WAIT_S = 5.0  # for the leader to empty the outbox after a burst, or for a new leader
 
 
@@ -44,27 +48,25 @@ class NotificationOutbox:
         self._dropping = dropping
         self._shared = EventOutbox(cluster, documents, rng, get_max_wait_s=self._get_max_wait_s)
         self._reserves: dict[str, EventOutbox] = {}
+        self._unlogged: Counter[tuple[str, str]] = Counter()  # drops by target and bucket
 
     def _get_max_wait_s(self) -> float:
         return MAX_WAIT_S if self._cluster.supports_feature_level(EVENT_PAGES) else 0.0
 
-    def _is_full(self, target: str) -> bool:
-        return get_queue_level(self._cluster, target) == QueueLevel.FULL
-
     def is_refusing(self, target: str) -> bool:
-        return self._is_full(target) and target not in self._dropping
+        return get_queue_level(self._cluster, target) == QueueLevel.REFUSING
 
     def require_room(self, target: str) -> None:
+        """Raises Shed if the target's queue is full. Call it before a change, so that none lacks its event."""
         if self.is_refusing(target):
             raise Shed(f"too many events are waiting for delivery to {target}")
 
     async def add(self, events: tuple[NotificationEvent, ...], share: Share | None) -> None:
-        """Stores events durably. Raises Unavailable or Shed."""
-        if full := [event for event in events if self._is_full(event.target)]:
-            for event in full:
-                self.require_room(event.target)
-            self._count_dropped(full)
-            events = tuple(event for event in events if event not in full)
+        """Stores the events of a change durably, even beyond the queue's limit. Raises Unavailable or Shed."""
+        levels = ((event, get_queue_level(self._cluster, event.target)) for event in events)
+        if dropped := [event for event, level in levels if level == QueueLevel.DROPPING]:
+            self._count_dropped(dropped)
+            events = tuple(event for event in events if event not in dropped)
         try:
             await self._shared.add(events)
         except Shed:
@@ -88,5 +90,19 @@ class NotificationOutbox:
             self._count_dropped(events)
 
     def _count_dropped(self, events: Collection[NotificationEvent]) -> None:
-        for _ in events:
+        if not self._unlogged:
+            self._cluster.spawn_task(self._log_dropped())
+        for event in events:
             self._observer.count_delivery("dropped")
+            self._unlogged[event.target, event.bucket] += 1
+
+    async def _log_dropped(self) -> None:
+        """Tells the operator which buckets a receiver must read again."""
+        try:
+            await asyncio.sleep(LOG_INTERVAL_S)
+        finally:
+            for (target, bucket), count in self._unlogged.items():
+                get_logger("holdfast.events").warning(
+                    "event dropped", target=target, bucket=bucket, count=count, reason="queue full"
+                )
+            self._unlogged.clear()

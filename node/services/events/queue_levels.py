@@ -15,13 +15,16 @@ from node.runtime.observe.problems import Problem, make_problem
 QUEUE_FIELD = "event_queue:"  # then the target
 LONG_SHARE, FILLING_SHARE = 0.01, 0.1  # of the limit
 STILL_FULL_SHARE = 0.9  # a slow target hovers at the limit, which must not end the alert
-OUTBOX_EVENTS = 40_000  # about what the outboxes hold without pages
+_UPGRADE_REMEDY = (
+    f"repair the receiver, or run every node at feature level {EVENT_PAGES}, whose queue is larger"
+)
 
 
 class QueueLevel(enum.IntEnum):
     SHORT = 0
     LONG = 1  # the events of reads are dropped, so that they never cause a write to be refused
-    FULL = 2
+    REFUSING = 2  # it is full
+    DROPPING = 3  # likewise; the leader's setting decides, so that all nodes do the same
 
 
 def get_queue_level(cluster: Cluster, target: str) -> int:
@@ -39,19 +42,23 @@ class QueueMonitor:
         self._cluster = cluster
         self.limit = limit
         self._dropping = dropping
-        self._waiting: Mapping[str, int] = {}
         self._fields: dict[str, int] = {}
+        self._shares: dict[str, tuple[int, float]] = {}  # events, and their share of the capacity
         self._full: set[str] = set()
 
-    def update(self, waiting: Mapping[str, int]) -> None:
-        self._waiting = waiting
+    def update(self, waiting: Mapping[str, int], outbox_share: float) -> None:
+        """`outbox_share` is the use of the fullest outbox, which limits the queues while there are no pages."""
+        self._shares = {target: (count, count / self.limit) for target, count in waiting.items()}
+        if waiting and not self._cluster.supports_feature_level(EVENT_PAGES):
+            count, longest = max((count, target) for target, count in waiting.items())
+            self._shares[longest] = count, max(count / self.limit, outbox_share)
         self._full = {
             target
-            for target, count in waiting.items()
-            if count >= self.limit * (STILL_FULL_SHARE if target in self._full else 1)
+            for target, (_, share) in self._shares.items()
+            if share >= (STILL_FULL_SHARE if target in self._full else 1)
         }
         fields = {
-            QUEUE_FIELD + target: int(QueueLevel.FULL if count >= self.limit else QueueLevel.LONG)
+            QUEUE_FIELD + target: int(self._choose_level(target, count))
             for target, count in waiting.items()
             if count >= self.limit * LONG_SHARE
         }
@@ -59,16 +66,20 @@ class QueueMonitor:
             self._fields = fields
             self._cluster.membership.replace_heartbeat_values(QUEUE_FIELD, fields)
 
+    def _choose_level(self, target: str, count: int) -> QueueLevel:
+        if count < self.limit:
+            return QueueLevel.LONG
+        return QueueLevel.DROPPING if target in self._dropping else QueueLevel.REFUSING
+
     def list_problems(self) -> Iterator[Problem]:
-        limit, reason = self.limit, ""
-        if limit > OUTBOX_EVENTS and not self._cluster.supports_feature_level(EVENT_PAGES):
-            limit, reason = OUTBOX_EVENTS, f" below feature level {EVENT_PAGES}"
-        for target, count in sorted(self._waiting.items()):
-            effect = "its events are dropped" if target in self._dropping else "writes are refused"
-            start = f"{count:,} events wait for {target}"
+        for target, (count, share) in sorted(self._shares.items()):
+            remedy = "" if share == count / self.limit else _UPGRADE_REMEDY
             if target in self._full:
-                summary = f"{start}: its queue has reached the limit, and {effect}"
-                yield make_problem("EventQueueFull", target, summary)
-            if count >= limit * FILLING_SHARE:
-                summary = f"{start}; at about {limit:,}{reason}, {effect}"
-                yield make_problem("EventQueueFilling", target, summary)
+                effect = (
+                    "new events are dropped" if target in self._dropping else "writes are refused"
+                )
+                summary = f"the event queue of {target} is full, and {effect}"
+                yield make_problem("EventQueueFull", target, summary, remedy)
+            if share >= FILLING_SHARE:
+                summary = f"{count:,} events wait for {target}, and fill {share:.0%} of its queue"
+                yield make_problem("EventQueueFilling", target, summary, remedy)

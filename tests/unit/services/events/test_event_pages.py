@@ -9,6 +9,7 @@ from collections import defaultdict
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.base.config.options import Secret
 from node.base.errors import HoldfastError, Shed, Unavailable
@@ -65,6 +66,7 @@ class Receivers(EventCluster):
 
     async def queue(self, key, target="a", at=1):
         event = self.make_event(key, target)
+        self.node(at).objects.outbox.require_room(target)
         await self.on(at, lambda objects, _: objects.outbox.add((event,), None))
         self.acknowledged[target, key].append(int(event.order))
 
@@ -199,6 +201,30 @@ def test_a_rejected_event_in_a_page_blocks_only_its_key(status):
         world.check_order(exactly_once=True)
 
     simulate_with(Receivers, scenario)
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_many_events_that_the_target_cannot_handle_do_not_stop_the_others(hangs):
+    class Fragile(Receivers):
+        async def post(self, sender, url, data):
+            if hangs and b"bad" in data and self.respond(url, "bad") != 200:
+                await asyncio.Event().wait()
+            return await super().post(sender, url, data)
+
+    async def scenario(world):
+        async with world.delivering():
+            for number in range(20):
+                await world.queue(f"bad{number}")
+            await world.queue_many(100, keys=100)
+            await asyncio.sleep(60)  # some of the good ones fail too
+            world.respond = lambda target, key: 500 if "bad" in key else 200
+            await world.until(lambda: world.delivery.status.waiting == {"a": 20}, 600)
+            await world.queue("later")
+            await world.until(lambda: world.received["a", "later"], 30)
+            await world.drain()
+        world.check_order(exactly_once=True)
+
+    simulate_with(Fragile, scenario, nodes=1)
 
 
 @pytest.mark.system
@@ -370,9 +396,12 @@ def test_the_pages_of_a_dead_target_expire(monkeypatch):
     simulate_with(Receivers, scenario, nodes=1)
 
 
-class Limited(Receivers):
-    event_queue_limit = 200
+class Dropping(Receivers):
     drop_events_when_full = ("b",)
+
+
+class Limited(Dropping):
+    event_queue_limit = 200
 
 
 def test_a_full_queue_refuses_or_drops_only_the_events_of_its_target():
@@ -387,17 +416,23 @@ def test_a_full_queue_refuses_or_drops_only_the_events_of_its_target():
             for node in (1, 3):
                 with pytest.raises(Shed, match="delivery to a"):
                     await world.queue("refused", at=node)
+            begun = world.make_event("in progress")
+            await world.on(3, lambda objects, _: objects.outbox.add((begun,), None))
             await world.queue_many(200, target="b")
             await asyncio.sleep(3)
             event = world.make_event("dropped", "b")
             await world.on(3, lambda objects, _: objects.outbox.add((event,), None))
             await world.drain()
             assert not world.list_problems() and not world.received["b", "dropped"]
+            assert world.received["a", "in progress"]
+            await world.until(lambda: any(one["event"] == "event dropped" for one in logs), 15)
+            assert [(one["target"], one["count"]) for one in logs if "count" in one] == [("b", 1)]
             await world.queue("again", at=3)
             await world.drain()
         world.check_order(exactly_once=True)
 
-    simulate_with(Limited, scenario)
+    with capture_logs() as logs:
+        simulate_with(Limited, scenario)
 
 
 def test_reads_stay_out_of_a_long_queue():
@@ -420,6 +455,8 @@ def test_beside_an_older_node_nothing_leaves_the_outboxes():
         async with world.delivering():
             with pytest.raises(Shed):
                 await world.queue_many(1000)
+            await asyncio.sleep(3)
+            assert ("EventQueueFull", "a") in world.list_problems()
             for _ in range(200):
                 event = world.make_event("dropped", "b")
                 await world.on(1, lambda objects, _, e=event: objects.outbox.add((e,), None))
@@ -428,7 +465,7 @@ def test_beside_an_older_node_nothing_leaves_the_outboxes():
         world.check_order(exactly_once=True)
         assert 0 < len(world.received["b", "dropped"]) < 200
 
-    simulate_with(Limited, scenario, feature_level=7)
+    simulate_with(Dropping, scenario, feature_level=7)
 
 
 def test_existing_pages_are_delivered_at_an_older_feature_level():
