@@ -3,23 +3,31 @@
 No client retries a lifecycle deletion. In a bucket with a matching notification rule, a batch therefore stores an
 intent before it deletes, and removes it when its events are queued. An intent that stays, after a power failure or
 because the queue refused, is resolved by the leader node, and before the bucket's next deletions, which wait for it.
+No batch begins while a queue that it needs is full, because its events could then be overtaken by later writes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
+from xml.etree.ElementTree import tostring
 
 import msgspec
+from defusedxml.ElementTree import fromstring
 
-from node.base.errors import HoldfastError, NoSuchBucket, Unavailable
+from node.base.errors import HoldfastError, NoSuchBucket, Shed, Unavailable
 from node.base.model.buckets import BucketInfo
 from node.base.model.event_names import EXPIRED, EXPIRED_WITH_MARKER
-from node.base.model.notifications import LIFECYCLE_ORIGIN, NOTIFICATION
+from node.base.model.notifications import (
+    LIFECYCLE_ORIGIN,
+    NOTIFICATION,
+    NotificationRule,
+    parse_stored_rules,
+)
 from node.base.model.object_lock_rules import ObjectLocked
-from node.base.model.versions import NULL_SORT_KEY, SHOWS_SOURCE_ID, SOURCE_ID
+from node.base.model.versions import NULL_SORT_KEY, SHOWS_SOURCE_ID, SOURCE_ID, VERSIONING
 from node.base.protocol.record import Record, RecordKind
 from node.services.documents.store import DocumentStore
 from node.services.object_jobs.expiration_intents import (
@@ -29,20 +37,27 @@ from node.services.object_jobs.expiration_intents import (
     PlannedDeletion,
     StoredIntent,
 )
-from node.services.object_jobs.expiration_outcomes import find_deletion, is_lifecycle_marker
+from node.services.object_jobs.expiration_outcomes import (
+    assume_deletion,
+    find_deletion,
+    is_lifecycle_marker,
+    predict_event,
+)
 from node.services.objects.store import ObjectStore
 from node.services.objects.use_cases.deleting import ExpiringVersion
 
 BATCH_DEADLINE_S = 30.0
 # After this, no deletion of a batch can still arrive, so the versions show its outcome.
 RESOLVE_AFTER_S = 2 * BATCH_DEADLINE_S
+_EVENTS = (EXPIRED, EXPIRED_WITH_MARKER)
 
 
 class EventsNotQueued(Unavailable):
-    """A bucket's expirations must wait, because their events cannot be stored."""
+    """A bucket's expirations must wait: for room in the queue of `target` or, if that is "", for an intent."""
 
-    def __init__(self, cause: HoldfastError) -> None:
+    def __init__(self, cause: HoldfastError, target: str = "") -> None:
         super().__init__(f"expiration waits until its events can be queued: {cause}")
+        self.target = target
 
 
 class DueVersion(ExpiringVersion, Protocol):
@@ -85,9 +100,28 @@ class ExpirationEvents:
     def has_rule(self, info: BucketInfo, key: str) -> bool:
         """Returns whether a webhook wants expirations of the key."""
         return NOTIFICATION in info.settings and any(
-            self._objects.has_notification_rule(info, key, event)
-            for event in (EXPIRED, EXPIRED_WITH_MARKER)
+            self._objects.has_notification_rule(info, key, event) for event in _EVENTS
         )
+
+    def find_obstacle(self, target: str) -> EventsNotQueued | None:
+        """Returns the reason to wait if the target's queue is full."""
+        try:
+            self._objects.outbox.require_room(target)
+        except Shed as error:
+            return EventsNotQueued(error, target)
+        return None
+
+    def _matches(self, rule: NotificationRule, event: str, key: str) -> bool:
+        return rule.matches(event, key, as_minio=self._objects.webhook_format is not None)
+
+    def _require_room(self, info: BucketInfo, due: Sequence[DueVersion]) -> None:
+        if NOTIFICATION not in info.settings:
+            return
+        for rule in parse_stored_rules(info.settings[NOTIFICATION]):
+            if (obstacle := self.find_obstacle(rule.target)) and any(
+                self._matches(rule, predict_event(info, one.version), one.key) for one in due
+            ):
+                raise obstacle
 
     def must_keep(self, info: BucketInfo, due: DueVersion) -> bool:
         """Returns whether the version is a new delete marker, which may be the only evidence for an intent."""
@@ -101,7 +135,14 @@ class ExpirationEvents:
     ) -> None:
         """Deletes the versions, passes the outcomes to `count`, and publishes the events. Raises EventsNotQueued."""
         objects, deadline = self._objects, self._new_deadline()
-        stored = await self._store_intent(info, due)
+        self._require_room(info, due)
+        try:
+            stored = await self._store_intent(info, due)
+        except (
+            HoldfastError
+        ) as error:  # nothing tells when this ends, so it is retried like a delete
+            count([error] * len(due))
+            return
         attempts = [_Attempt(one.key, one.version, one) for one in due]
         outcomes = await objects.expire_batch(info.name, attempts, deadline=deadline)
         count(outcomes)
@@ -111,7 +152,7 @@ class ExpirationEvents:
         for one in done:
             objects.publish_to_listeners(info, one.key, one.event, one.record, LIFECYCLE_ORIGIN)
         if stored is not None:
-            await self._finish(info, stored, done, unknown)
+            await self._finish(stored, done, unknown)
 
     async def _store_intent(
         self, info: BucketInfo, due: Sequence[DueVersion]
@@ -124,22 +165,30 @@ class ExpirationEvents:
         if not planned:
             return None
         now_s = self._trusted.latest_s()
-        intent = ExpirationIntent(info.name, info.created_s, now_s, planned)
-        try:
-            return await self._intents.create(intent, now_s + RESOLVE_AFTER_S)
-        except HoldfastError as error:
-            raise EventsNotQueued(error) from error
+        intent = ExpirationIntent(self._strip_bucket(info, planned), now_s, planned)
+        return await self._intents.create(intent, now_s + RESOLVE_AFTER_S)
+
+    def _strip_bucket(self, info: BucketInfo, planned: Sequence[PlannedDeletion]) -> BucketInfo:
+        """Keeps only the versioning and the rules for these keys, so that an intent is small."""
+        text = info.settings[NOTIFICATION]
+        document = fromstring(text)
+        for element, rule in zip(list(document), parse_stored_rules(text), strict=True):
+            if not any(self._matches(rule, event, one.key) for one in planned for event in _EVENTS):
+                document.remove(element)
+        settings = {NOTIFICATION: tostring(document, encoding="unicode")}
+        if VERSIONING in info.settings:
+            settings[VERSIONING] = info.settings[VERSIONING]
+        return replace(info, settings=settings)
 
     async def _finish(
         self,
-        info: BucketInfo,
         stored: StoredIntent,
         done: Sequence[Deletion],
         unknown: Sequence[PlannedDeletion],
     ) -> None:
         """Queues the events, and reduces the intent to what is left. If that fails, all of it is resolved later."""
         intent = stored.intent
-        refused, error = await self._queue(info, done, intent.time_s)
+        refused, error = await self._queue(intent, done)
         rest = msgspec.structs.replace(intent, planned=tuple(unknown), done=refused)
         with suppress(HoldfastError):
             if unknown:
@@ -152,11 +201,13 @@ class ExpirationEvents:
             raise EventsNotQueued(error)
 
     async def _queue(
-        self, info: BucketInfo, done: Sequence[Deletion], time_s: float
+        self, intent: ExpirationIntent, done: Sequence[Deletion]
     ) -> tuple[tuple[Deletion, ...], HoldfastError | None]:
         """Returns the deletions whose events were not queued, and the first reason."""
         changes = {n: (one.key, one.event, one.record) for n, one in enumerate(done)}
-        errors = await self._objects.queue_notifications(info, changes, LIFECYCLE_ORIGIN, time_s)
+        errors = await self._objects.queue_notifications(
+            intent.bucket, changes, LIFECYCLE_ORIGIN, intent.time_s
+        )
         return tuple(done[number] for number in errors), next(iter(errors.values()), None)
 
     async def resolve_bucket(self, bucket: str) -> None:
@@ -167,8 +218,8 @@ class ExpirationEvents:
         except HoldfastError as error:
             raise EventsNotQueued(error) from error
 
-    async def resolve_all(self) -> str:
-        """Resolves the intents of all buckets, even those without lifecycle rules now. Returns the first failure."""
+    async def resolve_all(self) -> dict[str, str]:
+        """Resolves the intents of all buckets, even those without lifecycle rules now. Returns failures by bucket."""
         failures: dict[str, str] = {}
         for bucket, name in await self._intents.list_due():
             try:
@@ -176,7 +227,7 @@ class ExpirationEvents:
                     await self._resolve(name)
             except HoldfastError as error:
                 failures[bucket] = f"{bucket}: {EventsNotQueued(error)}"
-        return next(iter(failures.values()), "")
+        return failures
 
     async def _resolve(self, name: str) -> None:
         """Listeners get nothing here: a late removal would make a mirror delete an object that was written since."""
@@ -184,31 +235,38 @@ class ExpirationEvents:
         if stored is None:
             return
         intent = stored.intent
-        info = await self._read_bucket(intent)
-        if info is not None:
-            done = list(intent.done)
-            for one in intent.planned:
-                deadline = self._new_deadline()
-                if found := await find_deletion(self._objects, info, one, deadline=deadline):
-                    done.append(Deletion(found.key, found.event, _strip(found.record)))
-            refused, error = await self._queue(info, done, intent.time_s)
-            if error is not None:
-                # Otherwise each attempt would spend the queue's free space on the same first events.
-                if intent.planned or len(refused) < len(done):
-                    rest = msgspec.structs.replace(intent, planned=(), done=refused)
-                    await self._intents.replace(stored, rest, 0.0)
-                raise error
+        done = [*intent.done, *await self._find_deletions(intent)]
+        refused, error = await self._queue(intent, done)
+        if error is not None:
+            # Otherwise each attempt would spend the queue's free space on the same first events.
+            if intent.planned or len(refused) < len(done):
+                rest = msgspec.structs.replace(intent, planned=(), done=refused)
+                await self._intents.replace(stored, rest, 0.0)
+            raise error
         await self._intents.delete(stored)
 
-    async def _read_bucket(self, intent: ExpirationIntent) -> BucketInfo | None:
-        """Returns None if the bucket or its notification configuration is gone, so that no webhook wants the events."""
+    async def _find_deletions(self, intent: ExpirationIntent) -> list[Deletion]:
+        """Returns the planned deletions that have happened."""
+        if not intent.planned:
+            return []
+        info = await self._read_bucket(intent.bucket)
+        if info is None:
+            return [assume_deletion(intent.bucket, one) for one in intent.planned]
+        done = []
+        for one in intent.planned:
+            deadline = self._new_deadline()
+            if found := await find_deletion(self._objects, info, one, deadline=deadline):
+                done.append(Deletion(found.key, found.event, _strip(found.record)))
+        return done
+
+    async def _read_bucket(self, old: BucketInfo) -> BucketInfo | None:
+        """Returns None if the bucket is gone, even if a later one has its name."""
         try:
             deadline = self._new_deadline()
-            info = await self._objects.buckets.get(intent.bucket, fresh=True, deadline=deadline)
+            info = await self._objects.buckets.get(old.name, fresh=True, deadline=deadline)
         except NoSuchBucket:
             return None
-        is_wanted = info.created_s == intent.bucket_created_s and NOTIFICATION in info.settings
-        return info if is_wanted else None
+        return info if info.created_s == old.created_s else None
 
 
 def _sort_outcomes(

@@ -14,6 +14,7 @@ from zlib import crc32
 import msgspec
 
 from node.base.errors import Shed
+from node.base.model.buckets import BucketInfo
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.runtime.interfaces import Clock
@@ -44,10 +45,12 @@ class Deletion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ExpirationIntent(msgspec.Struct, frozen=True):
-    """The deletions of one batch whose events are not queued yet. It is stored: only add fields with defaults."""
+    """The deletions of one batch whose events are not queued yet. It is stored: only add fields with defaults.
 
-    bucket: str
-    bucket_created_s: float  # tells the bucket from a later one of the same name
+    `bucket` is as the batch saw it, with only the settings that its events need, so they outlive the bucket's rules.
+    """
+
+    bucket: BucketInfo
     time_s: float
     planned: tuple[PlannedDeletion, ...] = ()
     done: tuple[Deletion, ...] = ()
@@ -76,7 +79,7 @@ class IntentStore:
         first = crc32((intent.planned or intent.done)[0].key.encode())
         for number in range(first, first + _TRIES):
             with suppress(DocumentConflict):
-                name = f"{INTENTS}{intent.bucket}/{number % SLOTS:04}"
+                name = f"{INTENTS}{intent.bucket.name}/{number % SLOTS:04}"
                 return await self._write(name, 0, intent, due_s)
         raise Shed("too many lifecycle deletions are waiting for their events")
 

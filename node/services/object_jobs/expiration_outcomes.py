@@ -21,12 +21,26 @@ def is_lifecycle_marker(record: Record) -> bool:
     return record.kind == RecordKind.MARKER and LOCAL_ONLY.items() <= record.system.items()
 
 
+def predict_event(info: BucketInfo, version: str) -> str:
+    """Returns the event of expiring a version, which is "" for the current one."""
+    return EXPIRED_WITH_MARKER if not version and VERSIONING in info.settings else EXPIRED
+
+
+def assume_deletion(info: BucketInfo, planned: PlannedDeletion) -> Deletion:
+    """Returns the deletion for a bucket that is gone, and with it the evidence and the id of any delete marker."""
+    event, record = predict_event(info, planned.version), planned.record
+    if event == EXPIRED_WITH_MARKER:
+        marker = records.replace(record, kind=RecordKind.MARKER, version_id="", system={})
+        record = _place_after(marker, record)
+    return Deletion(planned.key, event, record)
+
+
 async def find_deletion(
     objects: ObjectStore, info: BucketInfo, planned: PlannedDeletion, *, deadline: float
 ) -> Deletion | None:
     """Returns the deletion if it has happened. Its batch must have ended. Raises Unavailable."""
     key, old = planned.key, planned.record
-    if not planned.version and VERSIONING in info.settings:
+    if predict_event(info, planned.version) == EXPIRED_WITH_MARKER:
         if marker := await _find_marker_above(objects, info.name, planned, deadline):
             return Deletion(key, EXPIRED_WITH_MARKER, _as_created(marker, old))
         if old.version_id:
@@ -60,7 +74,9 @@ async def _find_marker_above(
 
 def _as_created(marker: ListedVersion, old: Record) -> Record:
     """A marker that is no longer current has lost its epoch, and its event must precede those of the later writes."""
-    if marker.is_latest:
-        return marker.record
+    return marker.record if marker.is_latest else _place_after(marker.record, old)
+
+
+def _place_after(marker: Record, old: Record) -> Record:
     epoch = ep.make_epoch(ep.epoch_number(old.epoch) + 1, bytes(ep.ATTEMPT_BYTES))
-    return records.replace(marker.record, epoch=epoch, bucket_generation=old.bucket_generation)
+    return records.replace(marker, epoch=epoch, bucket_generation=old.bucket_generation)

@@ -3,6 +3,7 @@
 The leader node scans every bucket with rules once per day (UTC), and a bucket again after its settings change. A scan
 covers only the prefixes of the enabled rules. Its cursor is stored, so it resumes after a restart or on another node.
 After a failure, the bucket is rescanned hourly, and the failure stays in the status until a scan succeeds.
+A bucket whose expirations wait for the event queue is rescanned as soon as that has room.
 
 The stored document extends that of older releases. They resume from its `place`, and drop the other fields. Either
 kind of node then repeats some work after the other, which is harmless.
@@ -11,7 +12,7 @@ kind of node then repeats some work after the other, which is harmless.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -39,6 +40,7 @@ from node.services.objects.store import ObjectStore
 
 LIFECYCLE_RUN_S = 50.0
 MAX_FAILED_BUCKETS = 100  # with this many, the retry scans all buckets
+MAX_WAITING_BUCKETS = 100  # further ones count as failed
 CHANGE_MARGIN_S = 10.0  # for clock skew and for changes in flight
 _NAME = "lifecycle/progress"
 _DAILY, _RESCAN = "daily scan", "changed buckets"
@@ -75,6 +77,7 @@ class LifecycleProgress(msgspec.Struct):
     rescan: LifecycleScan | None = None
     changed: set[str] = set()  # buckets for the next rescan
     changes_known_s: float = 0.0  # wall-clock time up to which `changed` is complete
+    waiting: dict[str, set[str]] = {}  # by bucket, each `EventsNotQueued.target` that held it up
 
 
 class LifecycleStatus(msgspec.Struct, array_like=True):
@@ -214,12 +217,40 @@ class LifecycleJob:
             self._problem = ""
             try:
                 await self._continue_scans(now + LIFECYCLE_RUN_S)
-                self._problem = await self._events.resolve_all()
+                unresolved = await self._events.resolve_all()
+                self._problem = next(iter(unresolved.values()), "")
+                await self._resume_waiting_buckets(unresolved)
             except HoldfastError as error:
                 self._problem = str(error)
-            if self._problem or self._progress.failed:
+            if self._problem or self._progress.failed or self._progress.waiting:
                 self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
         self._update_reported_problem()
+
+    async def _resume_waiting_buckets(self, unresolved: Container[str]) -> None:
+        """Asks the queue instead of trying, because a scan of a large bucket is expensive."""
+        progress = self._progress
+        ready = {
+            bucket
+            for bucket, targets in progress.waiting.items()
+            if bucket not in unresolved
+            and any(not target or not self._events.find_obstacle(target) for target in targets)
+        }
+        if ready:
+            progress.changed |= ready
+            self._stop_waiting(ready)
+            self._next_run_at = 0.0
+            await self._store_progress()
+
+    def _stop_waiting(self, buckets: Container[str]) -> None:
+        waiting = self._progress.waiting
+        self._progress.waiting = {name: waiting[name] for name in waiting if name not in buckets}
+
+    def _describe_wait(self) -> str:
+        for bucket, targets in sorted(self._progress.waiting.items()):
+            for target in sorted(filter(None, targets)):  # `_problem` has the failure of an intent
+                if obstacle := self._events.find_obstacle(target):
+                    return f"{bucket}: {obstacle}"
+        return ""
 
     def _update_reported_problem(self) -> None:
         progress = self._progress
@@ -228,14 +259,16 @@ class LifecycleJob:
         failures = [text for scan in running.values() for text in scan.failures.values()]
         failure = min(failures or progress.failed.values(), default="")
         of_targets = self._cold.status.problem
-        both = (failure, "" if of_targets in failure else of_targets)
-        problem = self._problem or "; ".join(filter(None, both))
+        reasons = (failure, self._describe_wait(), "" if of_targets in failure else of_targets)
+        problem = self._problem or "; ".join(filter(None, reasons))
         if problem and problem != self.status.problem:
             self._log.warning("lifecycle job failing", reason=problem)
         self.status.problem = problem
         self._job.untrack_all(keep=running)
         for subject, scan in running.items():
             self._job.track(subject, done=scan.listed).blocked = self._problem
+        if problem and not (running and self._problem):  # the alert sends the operator to `jobs`
+            self._job.track().blocked = problem
 
     async def _continue_scans(self, until: float) -> None:
         try:
@@ -278,6 +311,7 @@ class LifecycleJob:
             self._buckets_with_rules = None
             progress.day, progress.daily = self._get_today(), LifecycleScan()
             progress.changed, progress.changes_known_s = set(), now_s
+            progress.waiting = {}
         elif changed is None:
             missed = await self._find_changed_buckets(progress.changes_known_s)
             progress.changed |= missed
@@ -297,6 +331,7 @@ class LifecycleJob:
         if len(progress.changed) > MAX_CHANGED_BUCKETS:
             progress.day, progress.changed = _NEVER, set()
         if progress.rescan is None and progress.changed:
+            self._stop_waiting(progress.changed)  # the scan finds out whether they still must
             progress.rescan, progress.changed = LifecycleScan(sorted(progress.changed)), set()
         await self._store_progress()
 
@@ -321,6 +356,7 @@ class LifecycleJob:
 
         def record_result(bucket: str, result: LifecycleResult) -> None:
             tracked.add(result.listed)
+            self._record_wait(scan, bucket, result)
             self._count_result(bucket, result)
             # The status names only one bucket, so each bucket's first failure is logged unless it is known.
             is_first = result.failure and result.failure == scan.failures.get(bucket)
@@ -344,6 +380,14 @@ class LifecycleJob:
             self._retries_at = self._clock.monotonic() + self._retry_s
         return True
 
+    def _record_wait(self, scan: LifecycleScan, bucket: str, result: LifecycleResult) -> None:
+        waiting = self._progress.waiting
+        for target, reason in result.waits_for.items():
+            if bucket in waiting or len(waiting) < MAX_WAITING_BUCKETS:
+                waiting.setdefault(bucket, set()).add(target)
+            elif len(scan.failures) < MAX_FAILED_BUCKETS:
+                scan.failures.setdefault(bucket, reason)
+
     def _count_result(self, bucket: str, result: LifecycleResult) -> None:
         self._has_scanned |= bool(bucket)
         self.status.bucket = bucket
@@ -353,7 +397,7 @@ class LifecycleJob:
             self._observer.count_lifecycle_expiration(what, count)
         if result.transitioned:
             self._cold.request_recount()
-        if result.failure:
+        if result.failure or result.waits_for:
             self._update_reported_problem()
 
     async def _load_progress(self) -> None:

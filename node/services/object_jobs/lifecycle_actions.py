@@ -74,7 +74,10 @@ class LifecycleRequest(msgspec.Struct, frozen=True):
 
 
 class LifecycleResult(msgspec.Struct):
-    """`expired` counts deletions by kind. `rest` is the request for what remains of the range."""
+    """`expired` counts deletions by kind. `rest` is the request for what remains of the range.
+
+    `waits_for` has the reason for each `EventsNotQueued.target` that has held up expirations.
+    """
 
     listed: int = 0
     expired: dict[str, int] = {}
@@ -82,6 +85,7 @@ class LifecycleResult(msgspec.Struct):
     transitioned: int = 0
     failure: str = ""
     rest: LifecycleRequest | None = None
+    waits_for: dict[str, str] = {}
 
     def count_expiration(self, what: str) -> None:
         self.expired[what] = self.expired.get(what, 0) + 1
@@ -373,8 +377,8 @@ class LifecycleActions:
                 async with self._job.step():
                     await self._events.resolve_bucket(info.name)
             return await self._run_actions(info, batches, expire, 1)
-        except EventsNotQueued as error:  # the retry of the bucket deletes the rest
-            result.record_failure(info.name, due[0].key, error)
+        except EventsNotQueued as error:  # a rescan deletes the rest, once the wait is over
+            result.waits_for[error.target] = f"{info.name}: {error}"
             return True
 
     async def _expire_batch(

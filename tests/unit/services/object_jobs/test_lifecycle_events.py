@@ -12,7 +12,7 @@ from node.base.errors import Shed, Unavailable
 from node.base.model.notifications import NotificationEvent
 from node.services.documents.store import DocumentStore
 from node.services.events.notification_outbox import NotificationOutbox
-from node.services.object_jobs import expiration_events, lifecycle_actions
+from node.services.object_jobs import expiration_events, lifecycle, lifecycle_actions
 from node.services.object_jobs.expiration_intents import INTENTS
 from node.services.objects.store import ObjectStore
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate_with
@@ -21,6 +21,7 @@ from tests.unit.services.objects.versioning import delete, put, versions
 
 DELETED, MARKED = "LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated"
 CURRENT = "<Expiration><Days>1</Days></Expiration>"
+OVERDUE = "<Expiration><Date>2000-01-01T00:00:00Z</Date></Expiration>"
 NONCURRENT = (
     "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>"
 )
@@ -35,11 +36,15 @@ def notify(*names: str) -> str:
 
 
 class Queue:
-    """Records the events that the outbox has acknowledged. It refuses them while `error` is set."""
+    """Records the events that the outbox has acknowledged. It refuses them while `error` is set.
+
+    The targets in `full` have reached their limit, which only `require_room` enforces.
+    """
 
     def __init__(self) -> None:
         self.events: list[NotificationEvent] = []
         self.error: Exception | None = None
+        self.full: set[str] = set()
 
     def summarize(self) -> set[tuple[str, str, str]]:
         records = [(event.key, json.loads(event.record)) for event in self.events]
@@ -60,6 +65,7 @@ def queue(monkeypatch: pytest.MonkeyPatch) -> Queue:
         found.events += events
 
     monkeypatch.setattr(NotificationOutbox, "add", record)
+    monkeypatch.setattr(NotificationOutbox, "is_refusing", lambda _, target: target in found.full)
     return found
 
 
@@ -223,14 +229,163 @@ def test_expiration_waits_while_the_queue_refuses(
     simulate_with(ShortDays, scenario)
 
 
-def test_removing_the_notification_rule_lets_expiration_continue(queue: Queue) -> None:
+@pytest.mark.parametrize("versioning", ["", "Enabled"])
+def test_nothing_expires_while_the_queue_is_full(queue: Queue, versioning: str) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await fill(world, versioning)
+        before, queue.full = await list_names(world), {"hook"}
+        assert await work(world) == 0
+        assert await list_names(world) == before
+        assert await count_intents(world) == 0
+
+    simulate_with(ShortDays, scenario)
+
+
+def test_a_full_queue_holds_up_only_deletions_that_it_would_get(queue: Queue) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await bucket(world, rule(CURRENT), notification=notify(MARKED))
+        await put(world, "k", b"1")
+        await two_days(world)
+        queue.full = {"hook"}
+        assert await work(world) == 1
+
+    simulate_with(ShortDays, scenario)
+
+
+async def run_for(world: InProcessCluster, seconds: int) -> tuple[str, str]:
+    """Runs the job as its loop does. Returns why it is blocked, in `status` and in `jobs`."""
+    node = world.node(1)
+    for _ in range(seconds // 5):
+        await world.spawn(node.process, node.engine.lifecycle.run_once())
+        await asyncio.sleep(5)
+    runs = [run for run in node.engine.scheduler.build_reports() if run.job == "lifecycle"]
+    return node.engine.lifecycle.status.problem, "".join(run.blocked for run in runs)
+
+
+async def fill_overdue(world: InProcessCluster) -> None:
+    """Needs no short days, with which the hourly retry would hide a late resumption."""
+    await bucket(world, rule(OVERDUE), notification=notify())
+    for key in "abcd":
+        await put(world, key, b"1")
+
+
+@pytest.mark.parametrize("obstacle", ["limit", "outbox"])
+def test_expiration_resumes_soon_and_does_not_scan_until_then(
+    queue: Queue, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    pages, list_page = [], lifecycle_actions.list_range_page
+
+    async def record(*arguments, **options):
+        pages.append(arguments)
+        return await list_page(*arguments, **options)
+
+    monkeypatch.setattr(lifecycle_actions, "list_range_page", record)
+    monkeypatch.setattr(lifecycle_actions, "EXPIRATION_BATCH", 2)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await fill_overdue(world)
+        if obstacle == "limit":
+            queue.full = {"hook"}
+        else:
+            queue.error = Shed("full")
+        await run_for(world, 30)
+        pages.clear()
+        in_status, in_jobs = await run_for(world, 120)
+        assert "until its events can be queued" in in_status
+        assert in_jobs == in_status
+        assert not pages
+        queue.full, queue.error = set(), None
+        assert await run_for(world, 30) == ("", "")
+        assert await world.keys() == []
+        assert [event.key for event in queue.events] == list("abcd")
+
+    simulate_with(InProcessCluster, scenario)
+
+
+def test_a_new_leader_resumes_a_waiting_bucket(queue: Queue) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await fill_overdue(world)
+        queue.full = {"hook"}
+        await run_for(world, 30)
+        assert await world.keys() == list("abcd")
+        world.power_off(1)
+        await world.detect_failures()
+        queue.full = set()
+        assert await work(world) == 4
+
+    simulate_with(InProcessCluster, scenario)
+
+
+def test_a_bucket_beyond_the_waiting_list_counts_as_failed(
+    queue: Queue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lifecycle, "MAX_WAITING_BUCKETS", 0)
+
     async def scenario(world: InProcessCluster) -> None:
         await fill(world, "")
+        queue.full = {"hook"}
+        assert await work(world) == 0
+        assert "until its events can be queued" in world.node(1).engine.lifecycle.status.problem
+        queue.full = set()
+        assert await work(world) == 3
+
+    simulate_with(ShortDays, scenario)
+
+
+@pytest.mark.parametrize(("setting", "left"), [("notification", ""), ("lifecycle", "abcd")])
+def test_removing_a_rule_ends_the_wait(queue: Queue, setting: str, left: str) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await fill_overdue(world)
+        queue.full = {"hook"}
+        assert all(await run_for(world, 30))
+        await remove_setting(world, setting)
+        assert await run_for(world, 30) == ("", "")
+        assert await world.keys() == list(left)
+
+    simulate_with(InProcessCluster, scenario)
+
+
+@pytest.mark.parametrize("versioning", ["", "Enabled"])
+@pytest.mark.parametrize("is_outcome_known", [True, False])
+@pytest.mark.parametrize("removed", ["rule", "bucket", "bucket, then created again"])
+def test_an_intent_outlives_its_rule_and_bucket(
+    queue: Queue,
+    monkeypatch: pytest.MonkeyPatch,
+    removed: str,
+    is_outcome_known: bool,
+    versioning: str,
+) -> None:
+    expire_batch = ObjectStore.expire_batch
+
+    async def break_off(objects, name, due, *, deadline):
+        await expire_batch(objects, name, due, deadline=deadline)
+        raise Unavailable("broken off")
+
+    async def scenario(world: InProcessCluster) -> None:
+        settings = {"versioning": versioning} if versioning else {}
+        await bucket(world, rule(CURRENT), notification=notify(), **settings)
+        await put(world, "k", b"1")
+        await two_days(world)
         queue.error = Shed("full")
-        await work(world)
+        with monkeypatch.context() as patch:
+            if not is_outcome_known:
+                patch.setattr(ObjectStore, "expire_batch", break_off)
+            await work(world, 1)
         assert await count_intents(world) == 1
-        await remove_setting(world, "notification")
+        if removed == "rule":
+            await remove_setting(world, "notification")
+        else:
+            for one in await versions(world):
+                await delete(world, one.key, one.version_id)
+            await world.on(1, lambda o, d: o.delete_bucket("bucket", deadline=d))
+        if removed.endswith("again"):
+            await world.on(1, lambda o, d: o.create_bucket("bucket", "root", deadline=d))
+        queue.error = None
+        await asyncio.sleep(expiration_events.RESOLVE_AFTER_S)
         await work(world)
+        assert [name[:2] for name in queue.summarize()] == [
+            (MARKED if versioning else DELETED, "k")
+        ]
         assert await count_intents(world) == 0
         assert not world.node(1).engine.lifecycle.status.problem
 
