@@ -77,6 +77,9 @@ class EventBacklog:
     def documents(self) -> Mapping[str, OutboxDocument]:
         return self._documents
 
+    def has_events(self, lane: LaneName) -> bool:
+        return bool(self._lanes.get(lane))
+
     def list_unconfirmed_targets(self) -> set[str]:
         """Returns the targets of the lanes that wait for the next poll."""
         return {lane[0] for lane in self._unconfirmed}

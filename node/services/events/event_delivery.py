@@ -250,8 +250,15 @@ class DeliveryJob:
         self._update_status(state)
         waiting = self.status.waiting
         state.problems = {t: text for t, text in state.problems.items() if waiting[t]}
-        state.failed_keys = {t: its for t, its in state.failed_keys.items() if waiting[t]}
+        self._forget_finished_keys(state)
         self._report_failing_targets()
+
+    def _forget_finished_keys(self, state: _DeliveryState) -> None:
+        """A failed key that another leader has delivered must not keep its target's problem alive."""
+        backlogs = [backlog for backlog, _ in self._list_sources(state, self._may_send)]
+        for keys in state.failed_keys.values():
+            while keys and not any(one.has_events(next(iter(keys))) for one in backlogs):
+                del keys[next(iter(keys))]
 
     async def _store_progress(self, state: _DeliveryState) -> None:
         if self._overflow is not None:
@@ -308,6 +315,8 @@ class DeliveryJob:
         has_sent = False
         state.progress_at = self._clock.monotonic()
         while (left_s := self._find_run_end(state, until) - self._clock.monotonic()) > 0:
+            if not self._cluster.is_leader():
+                break
             sources = self._list_sources(state, self._may_send if started else self._may_start)
             if any(backlog.has_lane_to_send(may_send) for backlog, may_send in sources):
                 has_sent = True

@@ -287,6 +287,25 @@ def test_an_event_is_moved_only_once_no_earlier_one_can_turn_up():
         assert backlog.list_confirmed_events(("a", "bucket", "k")) == expected
 
 
+def test_a_failure_ends_when_another_leader_has_delivered_the_event():
+    async def scenario(world):
+        world.respond = lambda target, key: 400 if key == "bad" else 200
+        await world.queue("bad")
+        await world.run_delivery(20)
+        assert world.delivery.status.problem
+        world.respond, second = lambda target, key: 200, world.node(2)
+        second.engine.cluster.is_leader = lambda: True
+        for _ in range(2):
+            await world.spawn(second.process, world.run_once(second))
+        del second.engine.cluster.is_leader
+        for number in range(3):  # the queue is never empty
+            await world.queue(f"k{number}")
+            await world.run_delivery(1)
+        assert world.delivery.status.waiting and not world.delivery.status.problem
+
+    simulate_with(Receivers, scenario)
+
+
 def test_a_leader_notices_what_another_has_moved():
     async def scenario(world):
         await world.queue("first", "b")
