@@ -138,9 +138,8 @@ class ExpirationEvents:
         self._require_room(info, due)
         try:
             stored = await self._store_intent(info, due)
-        except (
-            HoldfastError
-        ) as error:  # nothing tells when this ends, so it is retried like a delete
+        except HoldfastError as error:
+            # Nothing tells when this ends, so it is retried like a delete.
             count([error] * len(due))
             return
         attempts = [_Attempt(one.key, one.version, one) for one in due]
