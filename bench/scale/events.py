@@ -12,7 +12,7 @@ from itertools import islice
 
 import uvloop
 
-from bench import procfs
+from bench import deletes, procfs
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
@@ -93,8 +93,18 @@ def start_with_webhook(nodes: int, events: int) -> Iterator[tuple[ScaleCluster, 
 def queue_events(cluster: ScaleCluster, events: int) -> None:
     keys = generate_keys(events)
     while batch := "".join(f"<Object><Key>{k}</Key></Object>" for k in islice(keys, 1000)):
-        send_xml(cluster, "POST", "delete", f"<Delete><Quiet>true</Quiet>{batch}</Delete>")
+        text = f"<Delete><Quiet>true</Quiet>{batch}</Delete>"
+        with cluster.connect() as s3:
+            response = deletes.send_xml(s3, "POST", BUCKET, "delete", text)
+        if response.status != 200 or b"<Error>" in response.body:
+            raise RuntimeError(f"a delete was refused: {response.body[:500]!r}")
     time.sleep(IDLE_WINDOW_S / 2)  # until the last events have been read
+
+
+def end_backoff(cluster: ScaleCluster) -> None:
+    """Restarts the cluster, because its next retry may be minutes away."""
+    cluster.stop()
+    cluster.start()
 
 
 def deliver_events(webhook: Webhook, events: int, delay_s: float) -> float:
@@ -111,7 +121,9 @@ def measure_backlog(events: int) -> dict[str, float]:
         with cluster.measure() as waiting:
             time.sleep(IDLE_WINDOW_S)
         # Without the drive's process, whose cache has its own limit.
-        main_process, sizes = cluster.node_pids()[0][:1], []
+        sizes = [procfs.pss_bytes(cluster.node_pids()[0][:1])]
+        end_backoff(cluster)
+        main_process = cluster.node_pids()[0][:1]
 
         def is_delivered() -> bool:
             sizes.append(procfs.pss_bytes(main_process))
@@ -135,8 +147,7 @@ def measure_rates(nodes: int, events: int) -> dict[str, float]:
     for delay_s in (0.0, SLOW_RESPONSE_S):
         with start_with_webhook(nodes, events) as (cluster, webhook):
             queue_events(cluster, events)
-            cluster.stop()  # ends the backoff, which would last for minutes
-            cluster.start()
+            end_backoff(cluster)
             rates.append(deliver_events(webhook, events, delay_s))
     return {"responds at once": rates[0], "takes 50 ms": rates[1], "share": rates[1] / rates[0]}
 

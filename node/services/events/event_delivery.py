@@ -226,7 +226,7 @@ class DeliveryJob:
 
     async def _poll_and_deliver(self) -> None:
         state, backlog = self._state, self._state.backlog
-        await self._poll(state)
+        has_changed = await self._poll(state)
         async with asyncio.TaskGroup() as group:
             sending = group.create_task(self._send_events(state))
             while not (await asyncio.wait([sending], timeout=EVENTS_INTERVAL_S))[0]:
@@ -235,11 +235,13 @@ class DeliveryJob:
         await self._store_progress(state)
         self._update_status(state)
         is_stalled = all(map(self._is_backing_off, backlog.list_unconfirmed_targets()))
-        if is_stalled and not sending.result():
+        must_move_events = has_changed and self._overflow is not None  # before an outbox is full
+        if is_stalled and not must_move_events and not sending.result():
             delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
             self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
 
-    async def _poll(self, state: _DeliveryState) -> None:
+    async def _poll(self, state: _DeliveryState) -> bool:
+        """Returns whether an outbox has changed."""
         backlog, overflow = state.backlog, self._overflow
         changes = await self._poller.read_changes(backlog)
         if overflow is not None:
@@ -252,6 +254,7 @@ class DeliveryJob:
         state.problems = {t: text for t, text in state.problems.items() if waiting[t]}
         self._forget_finished_keys(state)
         self._report_failing_targets()
+        return bool(changes)
 
     def _forget_finished_keys(self, state: _DeliveryState) -> None:
         """A failed key that another leader has delivered must not keep its target's problem alive."""

@@ -154,6 +154,27 @@ def test_a_long_outage_refuses_nothing_and_holds_few_events_in_memory(nodes):
     simulate_with(Receivers, scenario, nodes=nodes)
 
 
+def test_polls_are_not_spaced_out_while_events_arrive_for_a_dead_target(monkeypatch):
+    """The delay grew with the outbox, which then filled up before the next poll."""
+    monkeypatch.setattr("node.services.events.event_delivery.STALLED_POLL_S_PER_DOCUMENT", 5 / 8)
+
+    async def scenario(world):
+        async with world.delivering():
+            await world.queue_many(400)
+        assert not await world.list_documents("events/reserve")
+        assert max(waits) < 3
+
+    waits, add = [], event_outbox.EventOutbox.add
+
+    async def timed(outbox, events):
+        began = asyncio.get_running_loop().time()
+        await add(outbox, events)
+        waits.append(asyncio.get_running_loop().time() - began)
+
+    monkeypatch.setattr(event_outbox.EventOutbox, "add", timed)
+    simulate_with(Receivers, scenario, nodes=1)
+
+
 def test_a_slow_target_gets_no_duplicates_and_delays_no_other():
     async def scenario(world):
         world.respond = lambda target, key: 200
