@@ -134,7 +134,7 @@ class EventOutbox:
                 self._full_since = now
             if now >= self._full_since + self._get_max_wait_s():
                 raise Shed("too many events are waiting for delivery")
-            await asyncio.sleep(ROOM_POLL_S)
+            await self._clock.sleep(ROOM_POLL_S)
         self._full_since = None
 
     async def _try_to_store(self, events: tuple[NotificationEvent, ...], deadline: float) -> bool:

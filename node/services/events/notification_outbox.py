@@ -7,7 +7,6 @@ reserves, because the delivery job holds all outbox documents in memory, so two 
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Collection
 from zlib import crc32
@@ -99,7 +98,7 @@ class NotificationOutbox:
     async def _log_dropped(self) -> None:
         """Tells the operator which buckets a receiver must read again."""
         try:
-            await asyncio.sleep(LOG_INTERVAL_S)
+            await self._cluster.clock.sleep(LOG_INTERVAL_S)
         finally:
             for (target, bucket), count in self._unlogged.items():
                 get_logger("holdfast.events").warning(
