@@ -132,7 +132,7 @@ async def test_the_other_senders_take_a_login_page_for_a_failed_target(status: i
     http, clock = HttpClient(), SystemClock()
     with serve(status, "/login") as site:
         url = f"http://{site.host}/hook"
-        event = SimpleNamespace(target="hook", webhook_body=b"{}")
+        event = SimpleNamespace(target="hook", body=b"{}")
         failure = await WebhookSender({"hook": url}, http.post_json, {}).deliver(event)
         assert failure and failure.affects_target
         with pytest.raises(Unavailable, match=str(status)):

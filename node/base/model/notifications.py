@@ -126,12 +126,16 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
         return self.target, self.bucket, self.key, self.order
 
     @property
-    def webhook_body(self) -> bytes:
-        """The request body, in the format that the record got when it was queued."""
+    def path(self) -> str:
+        return f"{self.bucket}/{self.key}"
+
+    @property
+    def body(self) -> bytes:
+        """The request body or message, in the format that the record got when it was queued."""
         record = msgspec.json.decode(self.record)
         envelope = {}
         if record.get("eventSource") == SOURCE:
-            envelope = {"EventName": record["eventName"], "Key": f"{self.bucket}/{self.key}"}
+            envelope = {"EventName": record["eventName"], "Key": self.path}
         return msgspec.json.encode({**envelope, "Records": [record]})
 
 

@@ -66,7 +66,7 @@ class WebhookSender:
         authorization = self._authorizations.get(event.target, "")
         try:
             async with asyncio.timeout(EVENTS_POST_S):
-                status = await self._post(address, event.webhook_body, authorization)
+                status = await self._post(address, event.body, authorization)
         except TimeoutError:
             return failure(f"did not respond within {EVENTS_POST_S:g} s")
         except Unavailable as error:

@@ -81,7 +81,7 @@ def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
         ("hook", "ObjectRemoved:Delete", "copy"),
         ("hook", "ObjectRemoved:Delete", "a b"),
     ]
-    (event,) = json.loads(QUEUED[0].webhook_body)["Records"]
+    (event,) = json.loads(QUEUED[0].body)["Records"]
     assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
     assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
     about = event["s3"]
@@ -164,7 +164,7 @@ def test_each_read_has_its_event(world: S3TestServer) -> None:
     until("both events", lambda: len(QUEUED) >= 2)
     assert queued() == [("hook", "ObjectAccessed:Get", "read")] * 2
     assert QUEUED[0].deduplication_key != QUEUED[1].deduplication_key
-    assert json.loads(QUEUED[0].webhook_body).keys() == {"Records"}
+    assert json.loads(QUEUED[0].body).keys() == {"Records"}
 
 
 def test_read_succeeds_if_its_event_cannot_be_stored(

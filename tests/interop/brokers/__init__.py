@@ -1,0 +1,1 @@
+"""Tests of bucket events against real Kafka, RabbitMQ, NATS, Mosquitto and Redis."""

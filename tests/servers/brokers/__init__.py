@@ -1,0 +1,1 @@
+"""Real message brokers, each with a consumer."""
