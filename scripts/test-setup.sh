@@ -92,11 +92,21 @@ need systemd-nspawn systemd-container
 unpacked=no
 [ -x var/tools/bin/prometheus ] && [ -x var/tools/bin/rsyslogd ] && [ -x var/tools/bin/nginx ] && unpacked=yes
 
-if [ ${#missing[@]} -eq 0 ] && [ "$unpacked" = yes ]; then
-  exit 0
-fi
+# Debian's builds, because conda-forge has no NATS, and its Mosquitto lacks WebSockets. redis-tools contains the server.
+# The libraries are those that a minimal Debian 12 lacks.
+brokers=var/tools/debian-brokers
+broker_packages=(
+  mosquitto mosquitto-clients nats-server redis-tools
+  libatomic1 libcjson1 libcom-err2 libdlt2 libgssapi-krb5-2 libjemalloc2 libk5crypto3 libkeyutils1 libkrb5-3
+  libkrb5support0 liblzf1 libmosquitto1 libnsl2 libssl3 libtirpc3 libwrap0
+)
+has_brokers=no
+grep -qsxF "${broker_packages[*]}" "$brokers/installed-for" && has_brokers=yes
+
 export DEBIAN_FRONTEND=noninteractive
-if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+if [ ${#missing[@]} -eq 0 ] && [ "$unpacked" = yes ] && [ "$has_brokers" = yes ]; then
+  : # nothing needs the package lists
+elif [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
   apt-get update -qq || echo "test-setup: apt-get update failed; using the existing package lists"
   if [ ${#missing[@]} -gt 0 ]; then
     echo "test-setup: installing ${missing[*]}"
@@ -108,15 +118,19 @@ elif [ ${#missing[@]} -gt 0 ]; then
 fi
 
 # These packages are unpacked, because installing them would start their services on this machine.
+work="$(mktemp -d)"
+trap 'rm -rf "$work"' EXIT
+chown _apt "$work" 2>/dev/null || true # root's apt-get downloads as this user
+unpack() { # DESTINATION PACKAGE...
+  rm -f "$work"/*.deb
+  (cd "$work" && apt-get download -qq "${@:2}") || return
+  mkdir -p "$1" var/tools/bin
+  for package in "$work"/*.deb; do dpkg-deb -x "$package" "$1" || return; done
+}
+
 if [ "$unpacked" = no ]; then
   echo "test-setup: unpacking nginx, Prometheus and rsyslog from Debian's packages"
-  debian="$PWD/var/tools/debian"
-  work="$(mktemp -d)"
-  trap 'rm -rf "$work"' EXIT
-  chown _apt "$work" 2>/dev/null || true # root's apt-get downloads as this user
-  if (cd "$work" && apt-get download -qq nginx prometheus rsyslog libestr0 libfastjson4); then
-    mkdir -p "$debian" var/tools/bin
-    for package in "$work"/*.deb; do dpkg-deb -x "$package" "$debian"; done
+  if unpack var/tools/debian nginx prometheus rsyslog libestr0 libfastjson4; then
     ln -sf ../debian/usr/bin/promtool ../debian/usr/bin/prometheus ../debian/usr/sbin/nginx var/tools/bin/
     cat >var/tools/bin/rsyslogd <<'WRAPPER'
 #!/bin/sh
@@ -129,3 +143,24 @@ WRAPPER
     unavailable "apt-get could not download nginx, Prometheus and rsyslog"
   fi
 fi
+
+if [ "$has_brokers" = no ]; then
+  echo "test-setup: unpacking Mosquitto, NATS and Redis from Debian's packages"
+  if unpack "$brokers" "${broker_packages[@]}"; then
+    ln -sf redis-check-rdb "$brokers/usr/bin/redis-server" # one program, which acts according to its name
+    for program in sbin/{mosquitto,nats-server} bin/{mosquitto_passwd,mosquitto_pub,mosquitto_sub,redis-cli,redis-server}; do
+      wrapper="var/tools/bin/${program#*/}"
+      cat >"$wrapper" <<WRAPPER
+#!/bin/sh
+root="\$(dirname "\$0")/../${brokers##*/}"
+LD_LIBRARY_PATH="\$(printf %s: "\$root"/usr/lib/*-linux-*)\$(echo "\$root"/lib/*-linux-*)" exec "\$root/usr/$program" "\$@"
+WRAPPER
+      chmod 755 "$wrapper"
+    done
+    echo "${broker_packages[*]}" >"$brokers/installed-for"
+  else
+    unavailable "apt-get could not download Mosquitto, NATS and Redis"
+  fi
+fi
+
+scripts/test-broker-setup.sh || unavailable "Kafka and RabbitMQ could not be installed"
