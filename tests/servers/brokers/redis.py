@@ -40,7 +40,7 @@ class Redis(Broker):
     def start(self) -> None:
         command = [find_program("redis-server"), self.dir / "redis.conf"]
         self.process = self.servers.start(self.name, command)
-        self.servers.wait(self.name, self.process, lambda: "PONG" in self._run("PING", code=None))
+        self.servers.wait(self.name, self.process, lambda: "PONG" in self.run("PING", code=None))
 
     def stop(self) -> None:
         stop(self.process)
@@ -50,7 +50,7 @@ class Redis(Broker):
 
     def read(self, destination: str) -> list[Message]:
         # The items are JSON, and therefore have no line breaks.
-        lines = self._run("--raw", "LRANGE", destination, 0, -1).encode().splitlines()
+        lines = self.run("--raw", "LRANGE", destination, 0, -1).encode().splitlines()
         return [Message(line) for line in lines if line]
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
@@ -72,8 +72,8 @@ class Redis(Broker):
 
     def cli(self, *words: Any) -> Any:
         """Runs one command with redis-cli, and returns its decoded reply."""
-        return json.loads(self._run("--json", *words))
+        return json.loads(self.run("--json", *words))
 
-    def _run(self, *words: Any, code: int | None = 0) -> str:
+    def run(self, *words: Any, code: int | None = 0) -> str:
         command = [find_program("redis-cli"), "-e", "-h", "127.0.0.1", "-p", self.port, *words]
         return self.servers.run(command, code=code, REDISCLI_AUTH=PASSWORD).stdout

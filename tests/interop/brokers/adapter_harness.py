@@ -1,0 +1,186 @@
+"""Runs a broker's adapter alone, in a node's event loop, and checks that it leaves nothing behind."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import gc
+import json
+import os
+import ssl
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.base.config.brokers import parse_broker_url
+from node.base.model.notifications import NotificationEvent
+from node.runtime.brokers.connection import BrokerConnection, BrokerError
+from node.runtime.network.event_loop import run_event_loop
+from tests.servers.brokers.base import PASSWORD, Broker
+from tests.servers.process import Servers
+
+HUNG_S = 60  # only ends a test that would otherwise hang
+
+
+def make_event(
+    key: str = "a", name: str = "ObjectCreated:Put", sequencer: str = "1", padding: int = 0
+) -> NotificationEvent:
+    record = {
+        "eventName": name,
+        "eventTime": "2026-01-02T03:04:05.678Z",
+        "s3": {"object": {"key": key, "sequencer": sequencer}},
+        "padding": "x" * padding,
+    }
+    return NotificationEvent("target", "bucket", key, sequencer, 0.0, json.dumps(record))
+
+
+def make_tls(servers: Servers, *, with_certificate: bool = False) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=servers.tls.ca)
+    if with_certificate:
+        context.load_cert_chain(servers.tls.crt, servers.tls.key)
+    return context
+
+
+def list_sockets() -> set[str]:
+    found = set()
+    for entry in Path("/proc/self/fd").iterdir():
+        with contextlib.suppress(OSError):
+            found.add(os.readlink(entry))
+    return {name for name in found if name.startswith("socket:")}
+
+
+async def wait_until(check: Callable[[], Any]) -> None:
+    async with asyncio.timeout(HUNG_S):
+        while not check():  # noqa: ASYNC110
+            await asyncio.sleep(0.005)
+
+
+def in_node_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Runs a test, and fails it if a task or socket remains, or if the event loop would have logged an error."""
+
+    async def run(arguments: dict[str, Any]) -> None:
+        errors: list[Any] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        sockets, threads = list_sockets(), set(threading.enumerate())
+        gc.disable()  # it would close a leaked socket
+        try:
+            async with asyncio.timeout(HUNG_S):
+                await test(**arguments)
+            await wait_until(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
+            await asyncio.get_running_loop().shutdown_default_executor()
+            await wait_until(lambda: set(threading.enumerate()) <= threads)
+        finally:
+            gc.enable()
+        gc.collect()
+        assert not errors
+
+    @functools.wraps(test)
+    def wrapper(**arguments: Any) -> None:
+        run_event_loop(run(arguments))
+
+    return wrapper
+
+
+class Adapter:
+    """Creates connections of one class from URLs."""
+
+    def __init__(self, kind: type[BrokerConnection]) -> None:
+        self.kind = kind
+
+    @contextlib.asynccontextmanager
+    async def connect(
+        self, url: str, tls: ssl.SSLContext | None = None
+    ) -> AsyncIterator[BrokerConnection]:
+        async with contextlib.AsyncExitStack() as stack:
+            connection = self.kind(parse_broker_url(url), tls)
+            stack.push_async_callback(connection.close)
+            await connection.open()
+            yield connection
+
+    async def send(self, url: str, tls: ssl.SSLContext | None = None) -> None:
+        async with self.connect(url, tls) as connection:
+            await connection.publish(make_event())
+
+    async def check_refusal(self, url: str, text: str, tls: ssl.SSLContext | None = None) -> None:
+        with pytest.raises(BrokerError, match=text) as caught:
+            await self.send(url, tls)
+        assert caught.type is BrokerError
+        assert PASSWORD not in str(caught.value)
+
+    async def check_frozen(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
+        """Closes one connection with full buffers and one that is still opening, while the broker hangs."""
+        sockets = list_sockets()
+        try:
+            async with self.connect(url, tls) as connection:
+                freeze(broker)
+                event = make_event(padding=100_000)
+                calls = [asyncio.create_task(connection.publish(event)) for _ in range(100)]
+                with pytest.raises((TimeoutError, BrokerError)):
+                    async with asyncio.timeout(0.2):
+                        await self.send(url, tls)
+                assert not any(call.done() for call in calls)
+                calls.pop(0).cancel()
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            assert {type(result) for result in results} == {BrokerError}
+            await wait_until(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
+            await wait_until(lambda: all("mqtt" not in t.name for t in threading.enumerate()))
+        finally:
+            broker.thaw()
+
+    async def check_killed(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
+        """Kills the broker under waiting calls. They fail, and the connection does not return with the broker."""
+        async with self.connect(url, tls) as connection:
+            freeze(broker)
+            calls = [asyncio.create_task(connection.publish(make_event())) for _ in range(50)]
+            await asyncio.sleep(0)
+            broker.process.kill()
+            broker.process.wait()
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            with pytest.raises(ConnectionRefusedError):
+                await self.send(url, tls)
+            broker.start()
+            assert {repr(result) for result in results} == {"BrokerError('closed the connection')"}
+            with pytest.raises(BrokerError):
+                await connection.publish(make_event())
+
+
+def freeze(broker: Broker) -> None:
+    """Returns only when every thread of the broker has stopped."""
+    broker.freeze()
+    os.waitid(os.P_PID, broker.process.pid, os.WSTOPPED | os.WNOWAIT)
+
+
+@contextlib.asynccontextmanager
+async def serve(
+    handle: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]],
+    tls: ssl.SSLContext | None = None,
+) -> AsyncIterator[int]:
+    """Serves connections on loopback, and yields the port."""
+
+    async def handle_and_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+            await handle(reader, writer)
+
+    with contextlib.closing(
+        await asyncio.start_server(handle_and_close, "127.0.0.1", 0, ssl=tls)
+    ) as server:
+        yield server.sockets[0].getsockname()[1]
+
+
+async def relay(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, port: int, first: bytes = b""
+) -> None:
+    """Connects a client to a port on loopback. `first` has already been read from the client."""
+
+    async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+        with contextlib.closing(sink), contextlib.suppress(OSError, RuntimeError):
+            while data := await source.read(65_536):
+                sink.write(data)
+
+    back_reader, back_writer = await asyncio.open_connection("127.0.0.1", port)
+    back_writer.write(first)
+    await asyncio.gather(copy(reader, back_writer), copy(back_reader, writer))
