@@ -117,7 +117,7 @@ class RabbitMq(Broker):
         """Calls "MODULE FUNCTION [ARGUMENTS]" in the server, as rabbitmqctl does with a VM of its own."""
         program = _HOME / "lib/erlang/bin/erl_call"
         options = ["-address", f"127.0.0.1:{self._erlang_port}", "-c", self._cookie]
-        return self.servers.run([program, *options, "-h", "tests@localhost", "-a", function]).stdout
+        return self.servers.run([program, *options, "-R", "-a", function]).stdout
 
     def on_channel(self, work: Callable[[Any], Awaitable[Any]], host: str = "/") -> Any:
         """Runs `work` in a thread, because the caller may be in an event loop."""

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.conn import create_conn
-from aiokafka.protocol.admin import CreateTopicsRequest
+from aiokafka.protocol.admin import CreateAclsRequest, CreateTopicsRequest
 from aiokafka.protocol.offset import OffsetRequest
 
 from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
@@ -105,7 +105,6 @@ class Kafka(Broker):
             "log.cleaner.dedupe.buffer.size": 2 << 20,
             "log.index.size.max.bytes": 1 << 16,
             "broker.heartbeat.interval.ms": 500,  # a start waits for several heartbeats
-            "broker.session.timeout.ms": 600_000,  # a frozen broker stays the leader
         }
         module = "org.apache.kafka.common.security"
         users = f'user_{USER}="{PASSWORD}" user_{STRANGER}="{PASSWORD}"'
@@ -141,6 +140,13 @@ class Kafka(Broker):
         assert response.topic_errors[0][1] == 0, response
         self._topics.append(destination)
         self._wait_for_leader(destination)
+
+    def allow_stranger(self, topic: str, operation: str) -> None:
+        """The permission takes effect a moment after this returns."""
+        of_topic, literal, allow, code = 2, 3, 3, {"write": 4, "describe": 8}[operation]
+        rule = CreateAclsRequest(of_topic, topic, literal, f"User:{STRANGER}", "*", code, allow)
+        response = _run(self._request(rule))
+        assert response.creation_responses[0][0] == 0, response
 
     def _wait_for_leader(self, topic: str) -> None:
         until(f"the leader of {topic}", lambda: _run(self._end_offsets(topic)), step_s=0.02)
