@@ -149,7 +149,8 @@ class NatsConnection:
                     name="holdfast",
                     error_cb=on_error,
                     allow_reconnect=False,
-                    connect_timeout=int(CONNECT_S),
+                    # With a timeout, the library uses wait_for, which can lose a cancellation in Python 3.11.
+                    connect_timeout=None,  # type: ignore[arg-type]
                     ping_interval=PING_EVERY_S,
                     # Without these limits, sending never waits. The library ignores a cancellation while it does.
                     pending_size=0,

@@ -10,6 +10,7 @@ import json
 import os
 import ssl
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -122,14 +123,30 @@ class Adapter:
                 with pytest.raises((TimeoutError, BrokerError)):
                     async with asyncio.timeout(0.2):
                         await self.send(url, tls)
-                assert not any(call.done() for call in calls)
+                assert not (done := [call for call in calls if call.done()]), done[0]
                 calls.pop(0).cancel()
             results = await asyncio.gather(*calls, return_exceptions=True)
-            assert {type(result) for result in results} == {BrokerError}
+            assert {type(result) for result in results} == {BrokerError}, set(map(repr, results))
             await wait_until(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
             await wait_until(lambda: all("mqtt" not in t.name for t in threading.enumerate()))
         finally:
             broker.thaw()
+
+    async def check_cancelled(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
+        """Cancels `open` after each number of loop iterations. Python 3.11's `wait_for` can lose a cancellation."""
+        for iterations in range(1, 30):
+            connection = self.kind(parse_broker_url(url), tls)
+            opening = asyncio.create_task(connection.open())
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+                time.sleep(0.001)  # noqa: ASYNC251 (lets the broker respond between two iterations)
+            was_running = opening.cancel()
+            await asyncio.wait([opening])
+            await connection.close()
+            assert opening.cancelled() == was_running, iterations
+            if not was_running:
+                opening.result()
+                break
 
     async def check_killed(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
         """Kills the broker under waiting calls. They fail, and the connection does not return with the broker."""

@@ -192,7 +192,9 @@ async def test_a_websocket_uses_the_path():
 
 
 @pytest.mark.parametrize("scheme", SCHEMES[:3])
-@pytest.mark.parametrize("check", [adapter.check_frozen, adapter.check_killed])
+@pytest.mark.parametrize(
+    "check", [adapter.check_frozen, adapter.check_killed, adapter.check_cancelled]
+)
 @in_node_loop
 async def test_a_failed_broker_confirms_nothing_and_leaks_nothing(broker, check, scheme):
     await check(broker, *locate(broker, "failed", scheme))

@@ -256,7 +256,9 @@ async def test_an_idle_connection_answers_the_servers_pings(servers):
 
 
 @pytest.mark.parametrize(("tls", "option"), [(False, ""), (True, ""), (False, CORE)])
-@pytest.mark.parametrize("check", [adapter.check_frozen, adapter.check_killed])
+@pytest.mark.parametrize(
+    "check", [adapter.check_frozen, adapter.check_killed, adapter.check_cancelled]
+)
 @in_node_loop
 async def test_a_failed_broker_confirms_nothing_and_leaks_nothing(
     broker, servers, check, tls, option

@@ -200,7 +200,9 @@ async def test_an_idle_connection_sends_pings(broker, monkeypatch):
 
 
 @pytest.mark.parametrize("tls", [False, True])
-@pytest.mark.parametrize("check", [adapter.check_frozen, adapter.check_killed])
+@pytest.mark.parametrize(
+    "check", [adapter.check_frozen, adapter.check_killed, adapter.check_cancelled]
+)
 @in_node_loop
 async def test_a_failed_broker_confirms_nothing_and_leaks_nothing(broker, servers, check, tls):
     await check(broker, broker.url("failed", tls=tls), make_tls(servers) if tls else None)
