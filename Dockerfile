@@ -17,7 +17,7 @@ COPY iam iam
 COPY locks locks
 COPY node node
 # Install the wheel, so that the image runs the same artifact as the tests.
-RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt .
+RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt '.[brokers]'
 # Write an SBOM for vulnerability scanners to /opt/holdfast/share/sbom.cdx.json.
 RUN pip install --no-compile 'cyclonedx-bom==9.0.0' \
  && mkdir /opt/holdfast/share \

@@ -21,7 +21,7 @@ rm -rf build/lib build/bdist.*
 mkdir -p "$root/opt" "$out"
 "$system_python" -m venv --without-pip "$home"
 .venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
-  --constraint constraints.txt .
+  --constraint constraints.txt '.[brokers]'
 # Rewrite the paths from the staging directory to /opt/holdfast.
 find "$home/bin" -type f -delete
 printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"

@@ -322,7 +322,7 @@ class WorkerSupervisor:
         addresses: AddressTable,
     ) -> bytes:
         node, read_value = self._node, self._core.membership.local_heartbeat_value
-        shared = [QUEUE_FIELD + target for target in self._core.settings.webhooks]
+        shared = [QUEUE_FIELD + target for target in self._core.settings.event_targets]
         shared += capacity.list_fields(node.engine.topology) if node.engine else ()
         update = ipc.NodeStateUpdate(
             as_of=as_of,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 import msgspec
@@ -117,9 +118,11 @@ class Takeover:
     async def _create_bucket(self, name: str) -> Sequence[str]:
         source, deadline = self._migration.sources.for_drives(name), self._new_deadline()
         stored = await source.read_settings()
+        # The rules of a target in MinIO's stored settings are kept. Their events wait until it is configured here.
+        targets = self._services.event_targets | await source.list_event_targets()
         plan = await plan_settings(
             source,
-            self._services,
+            replace(self._services, event_targets=targets),
             _LOCAL,
             self._root,
             (name, name),

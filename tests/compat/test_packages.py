@@ -150,7 +150,9 @@ def check_installation(overlay: Overlay, install: str) -> None:
     output = overlay.run(install + CHECKS)
     assert f"holdfast {VERSION}" in output
     sbom = json.loads(output[output.index("{\n") :])
-    assert {"holdfast", "rocksdict", "zfec"} <= {each["name"] for each in sbom["components"]}
+    names = {each["name"] for each in sbom["components"]}
+    assert {"holdfast", "rocksdict", "zfec"} <= names
+    assert {"aiokafka", "aiormq", "nats-py", "paho-mqtt", "redis"} <= names
     assert not Path("/opt/holdfast/share/sbom.cdx.json").exists()
     as_its_user = "setpriv --reuid holdfast --regid holdfast --clear-groups"
     serve = f"mount -t tmpfs data /mnt; {as_its_user} /usr/bin/holdfast serve /mnt/data & wait $!"

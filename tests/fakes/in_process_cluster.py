@@ -450,6 +450,8 @@ class FakeNode:
             minio_compatible=False,
             webhooks=world.webhooks,
             webhook_tokens={},
+            event_brokers=world.event_brokers,
+            event_targets=world.event_targets.union(world.webhooks, world.event_brokers),
             event_queue_limit=world.event_queue_limit,
             drop_events_when_full=world.drop_events_when_full,
             replication_targets=world.replication_targets,
@@ -536,6 +538,8 @@ class InProcessCluster:
     node_type: type[FakeNode] = FakeNode
     day_s = 86400.0  # length of a day in lifecycle rules
     webhooks: Mapping[str, Any] = {}
+    event_brokers: Mapping[str, Any] = {}
+    event_targets: frozenset[str] = frozenset()  # further names, which get no deliveries
     event_queue_limit = 5_000_000
     drop_events_when_full: tuple[str, ...] = ()
 

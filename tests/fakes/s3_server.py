@@ -113,7 +113,7 @@ class FakeSettings:
     cors_origins: tuple[str, ...] = ("*",)
     domains: tuple[str, ...] = ()
     website_domain: str | None = None
-    webhooks: Mapping[str, object] = field(default_factory=dict)
+    event_targets: frozenset[str] = frozenset()
     replication_targets: Mapping[str, object] = field(default_factory=dict)
     storage_classes: Mapping[str, object] = field(default_factory=dict)
     lifecycle_day_s: float = 86400.0
@@ -148,6 +148,7 @@ class S3TestServer:
             self.identities, self.settings.region, self.settings.any_region
         )
         self.store = LocalStore(self.clock, self.identity, cluster, drives)
+        self.store.cluster.event_targets = self.settings.event_targets
         self.metrics = FakeMetrics()
         self.health = FakeHealth()
         self.logged: list[dict[str, Any]] = []

@@ -20,7 +20,7 @@ from node.runtime.guard.guard import Guard
 from node.runtime.network.http_client import HttpClient
 from node.runtime.observe.audit_log import create_webhook_sender
 from node.runtime.system.system_resources import SystemClock, SystemRng
-from node.services.events.webhooks import WebhookSender
+from node.services.events.webhooks import Webhook
 from node.services.remote_s3.client import RemoteTargets
 from tests.servers.certificates import Certificates
 
@@ -133,7 +133,7 @@ async def test_the_other_senders_take_a_login_page_for_a_failed_target(status: i
     with serve(status, "/login") as site:
         url = f"http://{site.host}/hook"
         event = SimpleNamespace(target="hook", body=b"{}")
-        failure = await WebhookSender({"hook": url}, http.post_json, {}).deliver(event)
+        failure = await Webhook(url, http.post_json).deliver(event)
         assert failure and failure.affects_target
         with pytest.raises(Unavailable, match=str(status)):
             await create_webhook_sender(url, http.post_json)(b"{}")

@@ -14,8 +14,8 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
     ),
     (
         ("config",),
-        "set HOLDFAST_ environment variables, such as HOLDFAST_WEBHOOKS for notification targets, "
-        "and restart the node; `holdfast config` shows the settings",
+        "set HOLDFAST_ environment variables, such as HOLDFAST_WEBHOOKS and HOLDFAST_EVENT_BROKERS for "
+        "notification targets, and restart the node; `holdfast config` shows the settings",
     ),
     (("import-bucket-metadata",), "use `holdfast bucket import ARCHIVE`"),
     (

@@ -223,7 +223,7 @@ def create_app(
         minio_compatible=settings.minio_compatible,
         cors_origins=settings.cors_origins,
         website_domain=website_domain,
-        webhooks=frozenset(settings.webhooks),
+        event_targets=settings.event_targets,
         replication_targets=frozenset(settings.replication_targets),
         storage_classes=frozenset(settings.storage_classes),
         lifecycle_day_s=settings.lifecycle_day_s,

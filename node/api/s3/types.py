@@ -90,7 +90,7 @@ class S3Services:
     minio_compatible: bool = False
     cors_origins: tuple[str, ...] = ("*",)
     website_domain: str
-    webhooks: frozenset[str]
+    event_targets: frozenset[str]
     replication_targets: frozenset[str]
     storage_classes: frozenset[str]  # in addition to STANDARD
     lifecycle_day_s: float

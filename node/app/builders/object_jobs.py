@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+
 from node.app.builders.data_path import DataPath
 from node.app.core import ProcessCore
+from node.runtime.brokers.adapters import create_connection
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
+from node.services.events.brokers import Broker
 from node.services.events.event_delivery import DeliveryJob
 from node.services.events.event_overflow import EventOverflow
 from node.services.events.event_pages import EventPages
+from node.services.events.notification_sender import NotificationSender, NotificationTarget
 from node.services.events.outbox_poller import OutboxPoller
 from node.services.events.queue_levels import QueueMonitor
-from node.services.events.webhooks import WebhookSender
+from node.services.events.webhooks import Webhook
 from node.services.jobs.scheduler import JobScheduler
 from node.services.object_jobs.cold_storage import ColdStorageJob
 from node.services.object_jobs.inventory import InventoryJob
@@ -68,12 +74,22 @@ def build_inventory_job(
     )
 
 
+def _build_notification_targets(
+    core: ProcessCore, path: DataPath
+) -> Iterator[tuple[str, NotificationTarget]]:
+    settings = core.settings
+    for name, url in settings.webhooks.items():
+        token = settings.webhook_tokens.get(name)
+        yield name, Webhook(url.value, core.machine.http.post_json, token.value if token else "")
+    for name, config in settings.event_brokers.items():
+        connect = partial(create_connection, config, core.machine.files)
+        yield name, Broker(connect, path.cluster.spawn_task)
+
+
 def build_notification_job(
     core: ProcessCore, path: DataPath, scheduler: JobScheduler
 ) -> DeliveryJob:
-    addresses = {name: address.value for name, address in core.settings.webhooks.items()}
-    tokens = {name: token.value for name, token in core.settings.webhook_tokens.items()}
-    sender = WebhookSender(addresses, core.machine.http.post_json, tokens)
+    sender = NotificationSender(dict(_build_notification_targets(core, path)))
     metrics, log = core.metrics.webhooks, get_logger("holdfast.events")
     cluster, settings = path.cluster, core.settings
     poller = OutboxPoller(path.documents, path.lister, core.clock, event_outbox.EVENTS)

@@ -177,6 +177,7 @@ def build_object_store(
         listeners=listeners,
         listener_format=minio_format,
         webhook_format=minio_format if settings.minio_compatible else None,
+        event_targets=settings.event_targets,
         replication=replication,
         remote_owners=remote_owners,
         access_log=AccessLog(

@@ -60,6 +60,7 @@ def select_inheritance(values: Values, theirs: Mapping[str, bytes]) -> dict[str,
     own = {name: text for name, text in _select_configured(values).items() if name not in theirs}
     if "webhooks" in theirs:
         own.pop("webhook_tokens", None)
+    if "webhooks" in theirs or "event_brokers" in theirs:
         own.pop("drop_events_when_full", None)
     settings = {name: own[name] for name in _COPIED if name in own}
     variables = {name: settings.pop(name) for name in STORED_AS_VARIABLES if name in settings}

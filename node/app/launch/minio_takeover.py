@@ -21,6 +21,7 @@ from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
 from node.base.errors import ConfigError, HoldfastError, Unavailable
+from node.base.model.notifications import is_broker
 from node.migration.minio_drives import stored_settings
 from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
@@ -151,6 +152,9 @@ def _check_first_start(
 def _describe_server_settings(changed: Mapping[str, str]) -> Iterator[str]:
     for name, value in changed.items():
         remedy = f": set {_VARIABLES[name]}={shlex.quote(value)}" if name in _VARIABLES else ""
+        if target := stored_settings.name_event_target(name):
+            variable = "HOLDFAST_EVENT_BROKERS" if is_broker(target) else "HOLDFAST_WEBHOOKS"
+            remedy = f": its events wait until you add {target.partition(':')[0]} to {variable}"
         yield f"{SERVER_SETTING} {name}{remedy}"
 
 
@@ -160,7 +164,16 @@ def _drop_replaced_settings(notes: Iterable[str], settings: Settings) -> tuple[s
     if settings.cors_origins != ("*",):
         replaced.append(_STORED_ORIGINS)
     prefixes = tuple(f"{SERVER_SETTING} {name}:" for name in replaced)
-    return tuple(note for note in notes if not note.startswith(prefixes))
+    return tuple(
+        note
+        for note in notes
+        if not note.startswith(prefixes) and _find_event_target(note) not in settings.event_targets
+    )
+
+
+def _find_event_target(note: str) -> str:
+    name = note.removeprefix(f"{SERVER_SETTING} ").partition(": ")[0]
+    return stored_settings.name_event_target(name)
 
 
 def _check_restart(

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import unquote
 
 from node.base.config.options import Secret
 
+TARGET_NAME = "[A-Za-z0-9_-]{1,80}"
 _ON_OFF = "on|off"
 _ANY = r"(?s).+"
-_SHORT = r"(?s).{1,255}"
 _SERVER = re.compile(r"(?:([\w.-]{1,253})|\[([0-9A-Fa-f:.]+)\])(?::([0-9]{1,5}))?", re.ASCII)
 _URL = re.compile(r"([A-Za-z+]+)://(?:([^/?#]*)@)?([^/?#@]+)(?:/([^?]*))?(?:\?(.*))?")
 
@@ -31,10 +31,10 @@ class _Option:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerKind:
-    """`schemes` maps each to its default port and whether it uses TLS. `library` is the module that it needs."""
+    """`schemes` maps each to its default port and whether it uses TLS. `libraries` maps modules to requirements."""
 
     title: str
-    library: str
+    libraries: Mapping[str, str]
     schemes: Mapping[str, tuple[int, bool]]
     options: Mapping[str, _Option]
     path: str = ""  # the pattern of the URL's path
@@ -50,7 +50,7 @@ _TLS_OPTIONS = {
 KINDS = {
     "kafka": BrokerKind(
         title="Kafka",
-        library="aiokafka",
+        libraries={"aiokafka": "aiokafka~=0.15.0"},
         schemes={"kafka": (9092, False), "kafka+tls": (9093, True)},
         options={
             "topic": _Option(r"[A-Za-z0-9._-]{1,249}", None, "letters, digits, '.', '_' and '-'"),
@@ -60,11 +60,13 @@ KINDS = {
     ),
     "amqp": BrokerKind(
         title="AMQP",
-        library="aio_pika",
+        libraries={"aiormq": "aiormq~=7.2.6"},
         schemes={"amqp": (5672, False), "amqps": (5671, True)},
         options={
-            "exchange": _Option(_SHORT, hint="at most 255 characters"),
-            "routing_key": _Option(_SHORT, hint="at most 255 characters"),
+            "exchange": _Option(
+                r"(?a)[\w.:@#,/+ -]{1,127}", hint="at most 127 letters, digits and _.:@#,/+-"
+            ),
+            "routing_key": _Option(_ANY),
             "mandatory": _Option(_ON_OFF, "on"),
             "exchange_type": _Option(r"[\w-]+", hint="a type such as direct, fanout or topic"),
             "durable": _Option(_ON_OFF, "on"),
@@ -74,7 +76,7 @@ KINDS = {
     ),
     "nats": BrokerKind(
         title="NATS",
-        library="nats",
+        libraries={"nats": "nats-py~=2.17.0", "nkeys": "nkeys~=0.2.1"},
         schemes={"nats": (4222, False), "nats+tls": (4222, True)},
         options={
             "subject": _Option(r"[^\s.*>]+(\.[^\s.*>]+)*", None, "a subject without wildcards"),
@@ -86,7 +88,7 @@ KINDS = {
     ),
     "mqtt": BrokerKind(
         title="MQTT",
-        library="aiomqtt",
+        libraries={"paho": "paho-mqtt~=2.2.0"},
         schemes={
             "mqtt": (1883, False),
             "mqtts": (8883, True),
@@ -101,7 +103,7 @@ KINDS = {
     ),
     "redis": BrokerKind(
         title="Redis",
-        library="redis",
+        libraries={"redis": "redis~=8.2.1"},
         schemes={"redis": (6379, False), "rediss": (6379, True)},
         options={"key": _Option(_ANY, None), "format": _Option("access|namespace", "access")},
         path="[0-9]{1,5}",
@@ -121,7 +123,7 @@ class BrokerConfig:
     user: str
     secret: Secret  # the password or token, which may be empty
     path: str  # without the first slash
-    options: Mapping[str, str]
+    options: Mapping[str, str] = field(hash=False)
 
     def is_on(self, option: str) -> bool:
         return self.options[option] == "on"
@@ -129,11 +131,11 @@ class BrokerConfig:
 
 def parse_brokers(text: str) -> dict[str, BrokerConfig]:
     """Parses a list of NAME=URL, and returns the brokers by NAME:KIND."""
-    if re.search(r"[,;]\s*[A-Za-z0-9_-]{1,80}=[A-Za-z+]+://", text):
+    if re.search(rf"[,;]\s*{TARGET_NAME}=[A-Za-z+]+://", text):
         raise ValueError("separate the entries with spaces, not with commas or semicolons")
     found = {}
     for number, item in enumerate(text.split(), 1):
-        match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(.+)", item)
+        match = re.fullmatch(f"({TARGET_NAME})=(.+)", item)
         if match is None:
             raise ValueError(
                 f"entry {number} is not NAME=URL, such as uploads=kafka://host:9092?topic=uploads; "
@@ -151,7 +153,7 @@ def parse_brokers(text: str) -> dict[str, BrokerConfig]:
 
 def parse_broker_url(url: str) -> BrokerConfig:
     match = _URL.fullmatch(url)
-    if match is None or "@" in (match[4] or ""):
+    if match is None or re.search(r"\A[^=]*@", url[match.end(3) :]):
         raise ValueError(
             "use SCHEME://USER:PASSWORD@HOST:PORT?OPTION=VALUE, with percent-encoding for / ? # in a password"
         )
@@ -228,5 +230,7 @@ def _check_combination(broker: BrokerConfig) -> None:
         raise ValueError("SASL needs both a user and a password")
     if broker.kind == "amqp" and not (options["exchange"] or options["routing_key"]):
         raise ValueError("AMQP needs the option ?exchange=, or a queue's name in ?routing_key=")
+    if broker.kind == "amqp" and len(options["routing_key"].encode()) > 255:
+        raise ValueError("the option routing_key takes at most 255 bytes")
     if broker.kind == "nats" and broker.is_on("tls_first") and not broker.uses_tls:
         raise ValueError("the option tls_first needs TLS: use the scheme nats+tls")

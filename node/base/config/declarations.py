@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from node.base.config import parsers
+from node.base.config.brokers import BrokerConfig, parse_brokers
 from node.base.config.console_url import parse_console_url
 from node.base.config.data_ports import DataPorts, parse_data_ports
 from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
@@ -337,17 +338,24 @@ class DeclaredSettings:
         empty={},
         help="bearer tokens of webhooks, such as audit=TOKEN",
     )
+    event_brokers: Mapping[str, BrokerConfig] = setting(
+        parse_brokers,
+        Scope.INHERITED,
+        secret=True,
+        empty={},
+        help="message brokers for event notifications, such as uploads=kafka://host:9092?topic=uploads",
+    )
     event_queue_limit: int = setting(
         parsers.parse_event_queue_limit,
         Scope.INHERITED,
         default="5000000",
-        help="events that may wait for each webhook, from 100 to 100000000",
+        help="events that may wait for each webhook or broker, from 100 to 100000000",
     )
     drop_events_when_full: tuple[str, ...] = setting(
         parsers.parse_names,
         Scope.INHERITED,
         empty=(),
-        help="names of webhooks whose full queue drops new events instead of refusing writes",
+        help="webhooks (NAME) and brokers (NAME:KIND) whose full queue drops new events instead of refusing writes",
     )
     replication_targets: Mapping[str, RemoteTargetConfig] = setting(
         parsers.parse_remote_targets,

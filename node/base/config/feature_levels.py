@@ -36,4 +36,5 @@ STANDBY = 8  # the link to a standby: formats 3 and 4 of the identity document
 CHANGE_EVENTS = 8  # notification rules that name tag changes or lifecycle expirations
 PIECE_CHECKSUMS = 8  # shard format 2: format.json version 5
 EVENT_PAGES = 8  # notifications that wait outside the outboxes
+BROKERS = 8  # notification rules that name a message broker
 NEWEST = 8

@@ -16,6 +16,7 @@ from node.base.config import text_files
 from node.base.config.console_url import parse_console_url
 from node.base.config.declarations import BY_NAME, OPTIONS
 from node.base.config.env_files import read_env_file
+from node.base.config.minio_brokers import UNNAMED_TARGET, take_minio_brokers
 from node.base.config.openid_providers import take_minio_providers
 from node.base.config.parsers import is_domain_name
 from node.base.config.redaction import describe_secret_file
@@ -23,6 +24,7 @@ from node.base.config.redaction import describe_secret_file
 PREFIX = "MINIO_"
 USER_VARIABLES = BY_NAME["root_user"].minio
 PASSWORD_VARIABLES = BY_NAME["root_password"].minio
+BROKERS_ORIGIN = "environment MINIO_NOTIFY_*"
 SECRETS_DIRECTORY = Path("/run/secrets")  # where Docker mounts secrets; the base of relative names
 # MinIO's image sets these variables, so a compose file can provide the files without naming them.
 _IMAGE_FILES = {
@@ -46,7 +48,6 @@ _WITHOUT_EFFECT = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 _WEBHOOK = re.compile(r"MINIO_NOTIFY_WEBHOOK_(ENABLE|ENDPOINT|AUTH_TOKEN)(?:_(.+))?")
-_UNNAMED_WEBHOOK = "_"  # as in arn:minio:sqs::_:webhook
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +151,8 @@ def translate_minio_variables(
     if unread.get("MINIO_PROMETHEUS_AUTH_TYPE", "").lower() == "public":
         result.values["bucket_metrics"] = ("public", "environment MINIO_PROMETHEUS_AUTH_TYPE")
     _take_webhooks(unread, result)
+    if brokers := take_minio_brokers(unread, result.warnings):
+        result.values["event_brokers"] = (brokers, BROKERS_ORIGIN)
     if providers := take_minio_providers(unread, result.problems, result.warnings):
         result.values["openid_providers"] = (providers, "environment MINIO_IDENTITY_OPENID_*")
     for name, value in sorted(unread.items()):
@@ -217,10 +220,10 @@ def _take_webhooks(unread: dict[str, str], result: Translation) -> None:
     targets: dict[str, dict[str, str]] = {}
     for name in sorted(unread):
         if match := _WEBHOOK.fullmatch(name):
-            targets.setdefault(match[2] or _UNNAMED_WEBHOOK, {})[match[1]] = unread.pop(name)
+            targets.setdefault(match[2] or UNNAMED_TARGET, {})[match[1]] = unread.pop(name)
     urls, tokens = [], []
     for target, parts in targets.items():
-        suffix = "" if target == _UNNAMED_WEBHOOK else f"_{target}"
+        suffix = "" if target == UNNAMED_TARGET else f"_{target}"
         if "ENABLE" not in parts:
             result.warnings.append(
                 f"the webhook {target} is disabled: set MINIO_NOTIFY_WEBHOOK_ENABLE{suffix}=on"

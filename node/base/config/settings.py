@@ -17,6 +17,7 @@ from erasure.sites import default_pool_parity, interleave_sites
 from node.base.config.console_url import get_base_path
 from node.base.config.data_ports import DataPorts, describe_data_port_problems
 from node.base.config.declarations import BY_NAME, OPTIONS, DeclaredSettings
+from node.base.config.event_settings import check_event_settings
 from node.base.config.options import (
     Address,
     Secret,
@@ -81,6 +82,11 @@ class Settings(DeclaredSettings):
     @property
     def console_base_path(self) -> str:
         return get_base_path(self.console_url)
+
+    @property
+    def event_targets(self) -> frozenset[str]:
+        """The names of the webhooks, and NAME:KIND of each broker."""
+        return frozenset({*self.webhooks, *self.event_brokers})
 
     @property
     def node_names(self) -> tuple[str, ...]:
@@ -168,16 +174,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(
             "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
         )
-    for number, name in enumerate(parsed["webhook_tokens"] or (), 1):
-        if name not in (parsed["webhooks"] or ()):  # then it may be the start of a bare token
-            problems.append(
-                f"HOLDFAST_WEBHOOK_TOKENS: entry {number} names no webhook of HOLDFAST_WEBHOOKS; use NAME=TOKEN"
-            )
-    for name in parsed["drop_events_when_full"] or ():
-        if name not in (parsed["webhooks"] or ()):
-            problems.append(
-                f"HOLDFAST_DROP_EVENTS_WHEN_FULL: {name[:80]!r} is not a name in HOLDFAST_WEBHOOKS"
-            )
+    event_warnings = check_event_settings(resolved, parsed, problems)
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     _disable_data_ports_for_grpc(resolved, parsed)
@@ -200,7 +197,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         replication_targets_file=resolved.values["replication_targets"].path,
         workers_on_demand=resolved.values["workers"].text is None,
         tls=tls,
-        warnings=(*resolved.warnings, *memory_warnings),
+        warnings=(*resolved.warnings, *memory_warnings, *event_warnings),
         shown=tuple(
             (v.option.env_variable, v.display_value, v.origin if v.text else "not set")
             for v in resolved.values.values()

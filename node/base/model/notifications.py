@@ -1,13 +1,13 @@
 """Parses a bucket's NotificationConfiguration and builds event messages.
 
-A queue in the configuration refers to a webhook that the operator has defined. Bucket owners choose among those, so
-they cannot make the nodes call arbitrary addresses.
+A queue in the configuration refers to a target, a webhook or broker, that the operator has defined. Bucket owners
+choose among those, so they cannot make the nodes call arbitrary addresses.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from urllib.parse import quote_plus, unquote_plus
 from xml.etree.ElementTree import Element
@@ -17,6 +17,7 @@ from defusedxml.ElementTree import fromstring
 
 from iam.model import canonical_id
 from iam.sized_cache import parsed_text_cache
+from node.base.config.brokers import KINDS, TARGET_NAME
 from node.base.errors import CodedError
 from node.base.limits import MAX_KEY_BYTES
 from node.base.model.buckets import BucketInfo
@@ -42,17 +43,18 @@ NOTIFICATION = "notification"  # the bucket's setting
 MAX_RULES = 100
 # AWS names itself as the origin of an expiration, and receivers test for that.
 LIFECYCLE_ORIGIN = RequestOrigin(principal="s3.amazonaws.com", address="s3.amazonaws.com")
-_NAME = "([A-Za-z0-9_-]{1,80})"
-_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[A-Za-z0-9_-]*:[0-9]*:{_NAME}")
-_QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[A-Za-z0-9_-]*:{_NAME}:webhook")
+_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[A-Za-z0-9_-]*:[0-9]*:({TARGET_NAME})")
+_QUEUE_OF_MINIO = re.compile(
+    rf"arn:(?:minio|rustfs):sqs:[A-Za-z0-9_-]*:({TARGET_NAME}):(webhook|{'|'.join(KINDS)})"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotificationRule:
-    """A notification rule (QueueConfiguration): which events and keys are sent to which webhook."""
+    """A notification rule (QueueConfiguration): which events and keys are sent to which target."""
 
     rule_id: str
-    target: str  # the webhook's name
+    target: str  # a webhook's name, or NAME:KIND of a broker
     events: tuple[str, ...]
     prefix: str = ""
     suffix: str = ""
@@ -70,6 +72,12 @@ class NotificationRule:
                 for form in _literal_and_url_decoded_forms(self.suffix)
             )
         )
+
+    def choose_target(self, configured: Collection[str]) -> str:
+        """In 0.3.0, arn:minio:sqs::1:kafka means a webhook named kafka. Without that broker, it still does."""
+        name, _, kind = self.target.partition(":")
+        means_webhook = name.isdigit() and kind in configured and self.target not in configured
+        return kind if means_webhook else self.target
 
     @property
     def reports_reads(self) -> bool:
@@ -89,6 +97,16 @@ class NotificationRule:
                 raise invalid_argument_error(
                     f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes"
                 )
+
+
+def is_broker(target: str) -> bool:
+    return ":" in target
+
+
+def describe_missing_target(target: str) -> str:
+    if is_broker(target):
+        return f"the broker {target} is not in HOLDFAST_EVENT_BROKERS"
+    return f"the webhook {target} is not in HOLDFAST_WEBHOOKS"
 
 
 def _literal_and_url_decoded_forms(value: str) -> set[str]:
@@ -111,7 +129,7 @@ def matches_wildcard(pattern: str, key: str) -> bool:
 
 
 class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
-    """A bucket notification for one webhook. `order` grows with each write of a key; `record` is its JSON."""
+    """A bucket notification for one target. `order` grows with each write of a key; `record` is its JSON."""
 
     target: str
     bucket: str
@@ -151,7 +169,7 @@ def parse_rules(document: Element) -> tuple[NotificationRule, ...]:
     if len(elements) < len(document):
         raise CodedError(
             "NotImplemented",
-            "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
+            "Only QueueConfiguration is implemented: its queues are the webhooks and brokers of this server",
         )
     if len(elements) > MAX_RULES:
         raise invalid_argument_error(
@@ -177,13 +195,19 @@ def remove_repeated_rules(document: Element) -> None:
         seen.add(meaning)
 
 
+def _parse_target(arn: str) -> str:
+    if queue := _QUEUE_OF_MINIO.fullmatch(arn):
+        return f"{queue[1]}:{queue[2]}".removesuffix(":webhook")
+    if queue := _QUEUE.fullmatch(arn):
+        return queue[1]
+    raise invalid_argument_error(
+        "The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK, or for a broker "
+        f"arn:minio:sqs::NAME:KIND, where KIND is one of {', '.join(KINDS)}"
+    )
+
+
 def _parse_rule(element: Element) -> NotificationRule:
-    arn = child_text(element, "Queue")
-    queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
-    if queue is None:
-        raise invalid_argument_error(
-            "The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK"
-        )
+    target = _parse_target(child_text(element, "Queue"))
     events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
     for event in events:
         if event not in KNOWN:
@@ -198,9 +222,7 @@ def _parse_rule(element: Element) -> NotificationRule:
             )
         given.add(name)
         ends[name] = item.findtext("{*}Value") or ""
-    return NotificationRule(
-        rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends
-    )
+    return NotificationRule(rule_id=child_text(element, "Id"), target=target, events=events, **ends)
 
 
 def removal_event_name(delete_result: Record, version: str = "") -> str:
@@ -237,11 +259,12 @@ def build_events(
     now_s: float,
     minio: MinioEventFormat | None = None,
     current_epoch: bytes = b"",
+    configured: Collection[str] = (),
 ) -> Iterator[NotificationEvent]:
-    """Yields one event for each webhook with a matching rule, in AWS's format unless `minio` is given.
+    """Yields one event for each target with a matching rule, in AWS's format unless `minio` is given.
 
     `record` is the record that was written or read, or the version that was permanently deleted. For
-    `current_epoch`, see `make_sequencer`.
+    `current_epoch`, see `make_sequencer`, and for `configured`, `NotificationRule.choose_target`.
     """
     order = sequencer = make_sequencer(event, record, current_epoch)
     if event.startswith("ObjectAccessed:"):
@@ -250,15 +273,16 @@ def build_events(
         )
     notified: set[str] = set()
     for rule in parse_stored_rules(info.settings[NOTIFICATION]):
-        if rule.target in notified or not rule.matches(event, key, as_minio=minio is not None):
+        target = rule.choose_target(configured)
+        if target in notified or not rule.matches(event, key, as_minio=minio is not None):
             continue
-        notified.add(rule.target)
+        notified.add(target)
         facts = event, record, origin, now_s, sequencer
         if minio is None:
             entry = msgspec.json.encode(_build_event_record(info, key, *facts, rule.rule_id))
         else:
             entry = minio.build_record(info.name, encode_webhook_key(key), *facts)
-        yield NotificationEvent(rule.target, info.name, key, order, now_s, entry.decode())
+        yield NotificationEvent(target, info.name, key, order, now_s, entry.decode())
 
 
 def _build_event_record(

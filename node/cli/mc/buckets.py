@@ -119,7 +119,7 @@ def add_event_rule(
     suffix: str = "",
     ignore_existing: IgnoreExisting = False,
 ) -> None:
-    """Send a bucket's events to a webhook."""
+    """Send a bucket's events to a webhook or broker."""
     names = event.split(",")
     if not set(names) <= _EVENTS.keys():
         raise typer.BadParameter(f"the events are {', '.join(_EVENTS)}")

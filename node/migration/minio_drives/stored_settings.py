@@ -10,6 +10,8 @@ from typing import Any
 
 import msgspec
 
+from node.base.config.brokers import KINDS
+from node.base.config.minio_brokers import UNNAMED_TARGET
 from node.base.config.minio_names import MINIO_SYSTEM
 from node.base.limits import ARCHIVE_UNPACKED_BYTES
 from node.migration.minio_drives.installation import Installation
@@ -142,6 +144,24 @@ def list_changed_settings(settings: Mapping[str, Mapping[str, str]]) -> dict[str
             ):
                 found[f"{name} {key}"] = value
     return found
+
+
+def name_event_target(setting: str) -> str:
+    """Returns the name that rules have for a setting such as notify_kafka:NAME, or "" if it is no supported target."""
+    subsystem, _, name = setting.partition(":")
+    kind, name = subsystem.removeprefix("notify_"), name or UNNAMED_TARGET
+    if subsystem == "notify_webhook":
+        return name
+    return f"{name}:{kind}" if kind in KINDS else ""
+
+
+def list_event_targets(installation: Installation) -> frozenset[str]:
+    """Returns the enabled webhooks and brokers that `mc admin config set` stored."""
+    try:
+        changed = list_changed_settings(read_server_settings(installation))
+    except UnreadableSetting:
+        return frozenset()
+    return frozenset(filter(None, map(name_event_target, changed)))
 
 
 def read_json(installation: Installation, key: str) -> Any:

@@ -8,9 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import socket
 import ssl
-import struct
 from collections.abc import Iterator
 from typing import Any, cast
 from urllib.parse import quote
@@ -22,12 +20,11 @@ from aiormq import exceptions
 from node.base.config.brokers import BrokerConfig
 from node.base.model.notifications import NotificationEvent
 from node.runtime.brokers.connection import PUBLISH_S, BrokerError
+from node.runtime.brokers.sockets import reset
 
 logging.getLogger("aiormq").setLevel(logging.CRITICAL + 1)  # the caller reports each failure
 
-_CONFIRM_S = (
-    PUBLISH_S * 0.9
-)  # ends before the caller's timeout, so that the error can name an alarm
+_CONFIRM_S = 0.9 * PUBLISH_S  # before the caller's timeout, so that the error can name an alarm
 _PERSISTENT = 2
 _CLOSED = "closed the connection"
 
@@ -51,10 +48,7 @@ class _Transport(aiormq.TransportFactory):
     def abort(self) -> None:
         """Discards unsent data, also in the kernel."""
         if self._writer is not None:
-            if (raw := self._writer.get_extra_info("socket")) is not None:
-                with contextlib.suppress(OSError):
-                    raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            self._writer.transport.abort()
+            reset(self._writer.transport)
 
 
 class AmqpConnection:

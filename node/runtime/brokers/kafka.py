@@ -10,9 +10,7 @@ import asyncio
 import contextlib
 import logging
 import random
-import socket
 import ssl
-import struct
 from collections import defaultdict
 from typing import Any, NamedTuple
 
@@ -25,6 +23,7 @@ from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from node.base.config.brokers import BrokerConfig
 from node.base.model.notifications import NotificationEvent
 from node.runtime.brokers.connection import CONNECT_S, PUBLISH_S, BrokerError, EventRejected
+from node.runtime.brokers.sockets import reset
 
 logging.getLogger("aiokafka").setLevel(logging.CRITICAL + 1)  # the caller reports each failure
 
@@ -59,10 +58,7 @@ class _Socket(AIOKafkaConnection):
     def close(self, reason: Any = None, exc: Any = None) -> Any:
         """Discards unsent data, also in the kernel. The library would wait until the broker has taken it."""
         if self._writer is not None:
-            if (raw := self._writer.get_extra_info("socket")) is not None:
-                with contextlib.suppress(OSError):
-                    raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            self._writer.transport.abort()
+            reset(self._writer.transport)
         return super().close(reason, exc)  # type: ignore[no-untyped-call]
 
 

@@ -22,9 +22,7 @@ from node.base.model.notifications import NotificationEvent
 from node.runtime.brokers.connection import CONNECT_S, BrokerError
 from node.runtime.brokers.sockets import reset
 
-HANDSHAKE_S = (
-    0.9 * CONNECT_S
-)  # shorter than the caller's timeout, which cannot name the likely cause
+HANDSHAKE_S = 0.9 * CONNECT_S  # before the caller's timeout, which cannot name the likely cause
 PING_EVERY_S = 30.0  # Redis and proxies may close an idle connection
 SEQUENCER_LIFETIME_S = 86_400
 

@@ -27,6 +27,7 @@ _UNCOMPRESSED = {"accept-encoding": "identity"}
 _UPLOAD_HEADERS = {"user-agent": "Holdfast", **_UNCOMPRESSED}  # some firewalls demand an agent
 _POST_HEADERS = {"content-type": "application/json", "accept": "*/*", **_UPLOAD_HEADERS}
 _MAX_REDIRECTS = 5
+_MAX_CAUSES = 20
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 _Body = bytes | AsyncIterator[bytes]
@@ -67,7 +68,7 @@ class HttpClient:
                 headers = {**_UPLOAD_HEADERS, **headers}
                 return HttpResponse(*await self._fast.upload(method, url, headers, body, max_bytes))
         except OSError as error:
-            raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+            raise Unavailable(f"cannot be reached ({describe_connection_failure(error)})") from None
         origin = "/".join(url.split("/", 3)[:3])
         async with self._open(origin, method, url, headers, body) as response:
             found = await _read_body(response, max_bytes)
@@ -119,7 +120,9 @@ class HttpClient:
             try:
                 found = await self._fast.upload("POST", address.url, headers, data, None)
             except OSError as error:
-                raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+                raise Unavailable(
+                    f"cannot be reached ({describe_connection_failure(error)})"
+                ) from None
             return HttpResponse(*found)
         # Webhooks that share a server can still hang separately.
         pool = f"{address.url} {authorization}" if pooled else None
@@ -152,7 +155,7 @@ class HttpClient:
             async with client.stream(method, url, headers=encoded, content=body) as response:
                 yield response
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-            raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+            raise Unavailable(f"cannot be reached ({describe_connection_failure(error)})") from None
 
 
 async def _read_body(response: httpx.Response, max_bytes: int) -> bytes:
@@ -170,6 +173,11 @@ def client_tls_context() -> ssl.SSLContext:
 
     It is cached, because loading the certificates takes longer than a request.
     """
+    return create_client_tls_context()
+
+
+def create_client_tls_context() -> ssl.SSLContext:
+    """Returns a context like `client_tls_context`, which the caller may change."""
     context = ssl.create_default_context()
     add_system_authorities(context)
     return context
@@ -185,11 +193,11 @@ def add_system_authorities(context: ssl.SSLContext) -> None:
         context.load_verify_locations(capath=system.openssl_capath)
 
 
-def _describe_failure(error: BaseException) -> str:
+def describe_connection_failure(error: BaseException) -> str:
     """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
     cause: BaseException | None = error
-    while cause is not None:
+    for _ in range(_MAX_CAUSES):  # an error that was raised again from its wrapper makes a cycle
         if isinstance(cause, ssl.SSLCertVerificationError):
             return f"its certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE"
-        cause = cause.__cause__ or cause.__context__
+        cause = cause and (cause.__cause__ or cause.__context__)
     return type(error).__name__

@@ -53,6 +53,7 @@ def describe_node_settings(settings: Settings) -> list[str]:
         "HOLDFAST_REPLICATION_TARGETS": settings.replication_targets,
         "HOLDFAST_STORAGE_CLASSES": settings.storage_classes,
         "HOLDFAST_WEBHOOKS": settings.webhooks,
+        "HOLDFAST_EVENT_BROKERS": settings.event_brokers,
     }
     return [
         f"HOLDFAST_REGION={settings.region}",

@@ -183,8 +183,6 @@ class DeliveryJob:
         if not self.should_poll_now():
             return
         now = self._clock.monotonic()
-        if not self._sender.targets:  # still poll, to report events for unknown targets
-            self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
         try:
             await self._poll_and_deliver()
         except* PagesChanged:
@@ -193,6 +191,9 @@ class DeliveryJob:
             if self._sender.targets:  # without any, a slow or failed poll delays nothing
                 reason = errors.exceptions[0]
                 self._report_problem({"": f"cannot read or update the outboxes: {reason}"})
+        # Without targets, polls still find the events of unknown ones, which must not fill the outboxes.
+        if not self._sender.targets and not self.status.waiting:
+            self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
 
     def stop(self) -> None:
         """Cancels the deliveries in progress. The next leader node repeats them."""

@@ -1,6 +1,6 @@
 """Queues notification and replication events durably, before the write that caused them is acknowledged.
 
-Webhook notifications and replication have independent outboxes. Each node owns a number of system documents in
+Notifications and replication have independent outboxes. Each node owns a number of system documents in
 each. Events that arrive during a document write are batched into the next one. A document takes events until it is
 full, or the leader node has delivered or moved its events (node.services.events.event_delivery). If all are full, `add`
 fails, so no acknowledged event is lost. A write whose outcome the client never learned may have no event.
@@ -20,7 +20,7 @@ from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.services.documents.store import DocumentConflict, DocumentStore
 
-EVENTS = "events/"  # for webhooks
+EVENTS = "events/"  # for webhooks and brokers
 REPLICATION = "replication/events/"
 ROOM_POLL_S = 0.25
 _encoder = msgspec.msgpack.Encoder()

@@ -66,7 +66,7 @@ _JOBS = (
     JobSpec("in-doubt", limits.RESOLVE_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, label="settle",
             operations=_UPKEEP, description="Completes or discards interrupted writes.", waits_for_drives=True),
     JobSpec("events", limits.EVENTS_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, unit="events",
-            operations=_UPKEEP, description="Sends notifications to webhooks."),
+            operations=_UPKEEP, description="Sends notifications to webhooks and brokers."),
     # It waits by design: for a grace period, and for up to an hour while the repair queue is drained.
     JobSpec("tombstones", limits.COLLECT_INTERVAL_S, 60.0, share=30, label="collect", max_wait_s=2 * HOUR_S,
             operations=_UPKEEP, description="Removes the records of deleted keys.", waits_for_drives=True),

@@ -1,4 +1,4 @@
-"""Publishes the events of lifecycle deletions, at least once to webhooks.
+"""Publishes the events of lifecycle deletions, at least once to webhooks and brokers.
 
 No client retries a lifecycle deletion. In a bucket with a matching notification rule, a batch therefore stores an
 intent before it deletes, and removes it when its events are queued. An intent that stays, after a power failure or
@@ -98,7 +98,7 @@ class ExpirationEvents:
         return self._clock.monotonic() + BATCH_DEADLINE_S
 
     def has_rule(self, info: BucketInfo, key: str) -> bool:
-        """Returns whether a webhook wants expirations of the key."""
+        """Returns whether a target wants expirations of the key."""
         return NOTIFICATION in info.settings and any(
             self._objects.has_notification_rule(info, key, event) for event in _EVENTS
         )
@@ -118,7 +118,8 @@ class ExpirationEvents:
         if NOTIFICATION not in info.settings:
             return
         for rule in parse_stored_rules(info.settings[NOTIFICATION]):
-            if (obstacle := self.find_obstacle(rule.target)) and any(
+            target = rule.choose_target(self._objects.event_targets)
+            if (obstacle := self.find_obstacle(target)) and any(
                 self._matches(rule, predict_event(info, one.version), one.key) for one in due
             ):
                 raise obstacle

@@ -24,6 +24,7 @@ _EFFECTS = {
     "HOLDFAST_REPLICATION_TARGETS": "replication there would stop",
     "HOLDFAST_STORAGE_CLASSES": "lifecycle rules could not move objects there",
     "HOLDFAST_WEBHOOKS": "events would not arrive there",
+    "HOLDFAST_EVENT_BROKERS": "events would not arrive there",
     "HOLDFAST_OPENID_PROVIDERS": "its users could not log in or use their access keys",
     "HOLDFAST_OPENID_LOGINS": "its users could not log in to the console",
     "HOLDFAST_DOMAIN": "requests to BUCKET.DOMAIN would fail",
@@ -37,11 +38,12 @@ def describe_store(settings: Settings, secret: bytes) -> StoreFacts:
     def digest(*values: object) -> bytes:
         return hmac.digest(secret, b"holdfast standby facts" + ascii(values).encode(), "sha256")
 
-    # A site may have its own targets and webhooks under the same names, so only the names count.
+    # A site may have its own targets, webhooks and brokers under the same names, so only the names count.
     named = {
         "HOLDFAST_REPLICATION_TARGETS": settings.replication_targets,
         "HOLDFAST_STORAGE_CLASSES": settings.storage_classes,
         "HOLDFAST_WEBHOOKS": settings.webhooks,
+        "HOLDFAST_EVENT_BROKERS": settings.event_brokers,
         "HOLDFAST_OPENID_LOGINS": settings.openid_logins,
         "HOLDFAST_DOMAIN": settings.domains,
         "HOLDFAST_WEBSITE_DOMAIN": [settings.website_domain] if settings.website_domain else [],

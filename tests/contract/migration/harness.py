@@ -52,7 +52,7 @@ class Operator:
             self.engine.objects,
             there.job_store,
             there.sources,
-            replace(node.server.app.services, webhooks=frozenset({"PRIMARY"})),
+            replace(node.server.app.services, event_targets=frozenset({"PRIMARY"})),
             lambda level: self.behind,
             node.server.clock,
             create_key=there.create_key,

@@ -31,6 +31,7 @@ FORMS = (
     "§=https://§:§@§:443/§",
     "§=https://§:§@§?region=§&session_token=§",
     "§=https://§:§@§?§",
+    "§=amqp://§:§@§/§?exchange=§",
     "§=https://§:§@§/§?role=§&scope=§",
     '{"§": {"config_url": "https://§:§@§", "client_id": "§", "client_secret": "§"}}',
     '{"§": {"§": "§"}}',
@@ -53,6 +54,11 @@ WEBHOOK = {
 MINIO_GROUPS = {
     "webhooks": WEBHOOK,
     "webhook_tokens": WEBHOOK,
+    "event_brokers": {
+        "MINIO_NOTIFY_AMQP_ENABLE": "on",
+        "MINIO_NOTIFY_AMQP_URL": "amqp://127.0.0.1",
+        "MINIO_NOTIFY_AMQP_EXCHANGE": "events",
+    },
     "openid_providers": {
         "MINIO_IDENTITY_OPENID_ENABLE": "on",
         "MINIO_IDENTITY_OPENID_CONFIG_URL": "http://127.0.0.1",

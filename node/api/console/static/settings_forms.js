@@ -45,6 +45,11 @@ const expirations = (tree) => all(tree, "Rule")
   .filter((rule) => one(rule, "Status") === "Enabled" && (rule.Expiration || rule.NoncurrentVersionExpiration))
   .map((rule) => JSON.stringify([rule.Prefix, rule.Filter, rule.Expiration, rule.NoncurrentVersionExpiration]));
 
+// A target is a webhook's name, or NAME:KIND of a broker.
+const MINIO_QUEUE = /^arn:(?:minio|rustfs):sqs:[^:]*:(?:([^:]+):webhook|([^:]+:(?:kafka|amqp|nats|mqtt|redis)))$/;
+export const eventTarget = (arn) => arn.match(MINIO_QUEUE)?.slice(1).find(Boolean) ?? arn.split(":").at(-1);
+const eventArn = (target) => (target.includes(":") ? `arn:minio:sqs::${target}` : `arn:aws:sqs:us-east-1:000000000000:${target}`);
+
 export const FORMS = {
   versioning: {
     title: "Versioning", about: "Overwritten and deleted objects are kept as noncurrent versions. Once enabled, versioning can only be suspended.",
@@ -148,20 +153,20 @@ export const FORMS = {
     },
   },
   events: {
-    title: "Event notifications", about: "Notify a webhook when objects are created, removed, expired or tagged.",
+    title: "Event notifications", about: "Notify a webhook or message broker when objects are created, removed, expired or tagged.",
     operation: "BucketNotificationConfiguration", empties: true, what: "webhook",
     fields: [
-      { name: "queue", label: "Webhook", required: true, hint: "A name from HOLDFAST_WEBHOOKS" },
+      { name: "queue", label: "Webhook or broker", required: true, hint: "A name from HOLDFAST_WEBHOOKS, or NAME:KIND from HOLDFAST_EVENT_BROKERS, such as uploads:kafka" },
       { name: "event", label: "Event types", options: EVENTS },
       { name: "prefix", label: "Prefix" },
       { name: "suffix", label: "Suffix" },
     ],
     read: (tree) => all(tree, "QueueConfiguration").map((rule) => {
       const filter = (wanted) => one(all(rule.Filter?.[0]?.S3Key?.[0], "FilterRule").find((each) => one(each, "Name").toLowerCase() === wanted), "Value");
-      return { id: one(rule, "Id"), queue: one(rule, "Queue").split(":").at(-1), event: all(rule, "Event").join(" "), prefix: filter("prefix"), suffix: filter("suffix") };
+      return { id: one(rule, "Id"), queue: eventTarget(one(rule, "Queue")), event: all(rule, "Event").join(" "), prefix: filter("prefix"), suffix: filter("suffix") };
     }),
     write: (rules) => x("NotificationConfiguration", rules.map((rule) => x("QueueConfiguration",
-      some("Id", rule.id), x("Queue", `arn:aws:sqs:us-east-1:000000000000:${rule.queue}`),
+      some("Id", rule.id), x("Queue", eventArn(rule.queue)),
       list(rule.event).map((each) => x("Event", each)),
       (rule.prefix || rule.suffix) && x("Filter", x("S3Key", ["prefix", "suffix"].map((each) => rule[each] && x("FilterRule", x("Name", each), x("Value", rule[each])))))))),
   },

@@ -21,7 +21,7 @@ from node.api.s3.messages.xml_bodies import malformed_xml_error
 from node.api.s3.messages.xml_schema import Grammar
 from node.api.s3.types import Handler, Reply, Request, reply_from_xml, xml_reply
 from node.base import limits
-from node.base.config.feature_levels import CHANGE_EVENTS, COLD, SCALE
+from node.base.config.feature_levels import BROKERS, CHANGE_EVENTS, COLD, SCALE
 from node.base.errors import CodedError, NoSuchBucket
 from node.base.model import lifecycle_rules, notifications, replication
 from node.base.model.grants import ACL
@@ -380,19 +380,36 @@ NOTIFICATION = BucketSubresource(
 )
 
 
+def _require_event_target(target: str, configured: frozenset[str]) -> None:
+    if target in configured:
+        return
+    name = target.partition(":")[0]
+    arns = [
+        f"arn:minio:sqs::{other}"
+        if notifications.is_broker(other)
+        else f"arn:minio:sqs::{other}:webhook"
+        for other in sorted(configured)
+        if other.partition(":")[0] == name
+    ]
+    raise CodedError(
+        "InvalidArgument",
+        "Unable to validate the following destination configurations: "
+        + notifications.describe_missing_target(target)
+        + (f"; use {' or '.join(arns)}" if arns else ""),
+    )
+
+
 async def put_notification(request: Request) -> Reply:
-    """Configures event notifications. Every destination must be a configured webhook."""
+    """Configures event notifications. Every destination must be a configured webhook or broker."""
     document = xml_schema.parse_and_validate(
         request.document, NOTIFICATION.root, NOTIFICATION.grammar
     )
     for rule in notifications.parse_rules(document):
         rule.check_filter_length()
-        if rule.target not in request.services.webhooks:
-            raise CodedError(
-                "InvalidArgument",
-                "Unable to validate the following destination configurations: there is no webhook "
-                f"{rule.target} in HOLDFAST_WEBHOOKS",
-            )
+        target = rule.choose_target(request.services.event_targets)
+        _require_event_target(target, request.services.event_targets)
+        if notifications.is_broker(target):
+            await request.store.require_feature_level(BROKERS, deadline=request.deadline)
         if rule.reports_reads:  # an older node would fail every write to the bucket
             await request.store.require_feature_level(SCALE, deadline=request.deadline)
         if rule.names_tag_or_lifecycle_events:

@@ -89,7 +89,7 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "s3:%sBucketNotification",
         bucket_configuration.NOTIFICATION.get,
         bucket_configuration.put_notification,
-        note="destinations are the configured webhooks; events report "
+        note="destinations are the configured webhooks and brokers; events report "
         "created, removed, tagged, expired and accessed objects",
     ),
     define_subresource("GetBucketWebsite", "GET /bucket?website", website.CONFIGURATION.get),

@@ -45,6 +45,7 @@ class EventOperations(MetadataOperations):
     listeners: EventListeners
     listener_format: MinioEventFormat
     webhook_format: MinioEventFormat | None  # None stands for AWS's
+    event_targets: frozenset[str]
     version_finder: VersionFinder
     lookup: QuorumLookup
 
@@ -99,7 +100,9 @@ class EventOperations(MetadataOperations):
         current_epochs: Mapping[str, bytes],
     ) -> None:
         epoch = current_epochs.get(key, b"") if is_noncurrent(record) else b""
-        events = build_events(info, key, event, record, origin, now_s, self.webhook_format, epoch)
+        events = build_events(
+            info, key, event, record, origin, now_s, self.webhook_format, epoch, self.event_targets
+        )
         await self.outbox.add(tuple(events), self.buckets.get_share(info.owner))
 
     async def _read_current_epochs(
@@ -134,11 +137,21 @@ class EventOperations(MetadataOperations):
     def publish_read(
         self, info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin
     ) -> None:
-        """Reports a read to listeners and webhooks, without waiting for either."""
+        """Reports a read to listeners and targets, without waiting for either."""
         self.publish_to_listeners(info, key, event, record, origin)
         if NOTIFICATION in info.settings:
             now_s = self.cluster.trusted_clock.latest_s()
-            events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
+            events = build_events(
+                info,
+                key,
+                event,
+                record,
+                origin,
+                now_s,
+                self.webhook_format,
+                b"",
+                self.event_targets,
+            )
             self.access_events.add(tuple(events))
 
     def publish_to_listeners(
@@ -193,7 +206,7 @@ class EventOperations(MetadataOperations):
         origin: RequestOrigin,
         now_s: float,
     ) -> dict[int, HoldfastError]:
-        """Queues (key, event, record) entries for webhooks only. Returns the errors, keyed like `changes`."""
+        """Queues (key, event, record) entries for targets only. Returns the errors, keyed like `changes`."""
         epochs = await self._read_current_epochs(info, changes.values())
         errors: dict[int, HoldfastError] = {}
 

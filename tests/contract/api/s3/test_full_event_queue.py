@@ -11,7 +11,7 @@ from tests.fakes.s3_server import FakeSettings, S3TestServer, make_s3_client, se
 
 @pytest.mark.parametrize("versioning", [False, True])
 def test_only_the_changes_that_need_the_queue_are_refused(monkeypatch, versioning):
-    with serve_s3(S3TestServer(FakeSettings(webhooks={"full": "", "other": ""}))) as world:
+    with serve_s3(S3TestServer(FakeSettings(event_targets=frozenset({"full", "other"})))) as world:
         s3 = make_s3_client(world)
         at, old, new = (
             {"Bucket": "events"} | key for key in ({}, {"Key": "in/a"}, {"Key": "in/b"})

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
 
-from node.base.config.feature_levels import CHANGE_EVENTS, SCALE
+from node.base.config.feature_levels import BROKERS, CHANGE_EVENTS, SCALE
 from node.base.errors import Shed
 from node.base.model.notifications import NotificationEvent
 from node.cluster.quorum.cluster import Cluster
@@ -24,7 +25,11 @@ QUEUED: list[NotificationEvent] = []  # added to the outbox since the last `conf
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    with serve_s3(S3TestServer(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
+    with serve_s3(
+        S3TestServer(
+            FakeSettings(event_targets=frozenset({"hook", "other", "hook:kafka", "2:nats", "nats"}))
+        )
+    ) as world:
         make_s3_client(world).create_bucket(**AT)
         yield world
 
@@ -280,3 +285,45 @@ def test_tag_and_lifecycle_events_wait_for_the_upgrade_of_all_nodes(
     put = make_s3_client(world).put_bucket_notification_configuration
     document = {"QueueConfigurations": [queue("hook", name)]}
     assert error_of(put, **AT, NotificationConfiguration=document) == ("InvalidRequest", 400)
+
+
+def queue_at(arn: str) -> dict[str, Any]:
+    return {"QueueArn": f"arn:{arn}", "Events": ["s3:ObjectCreated:*"]}
+
+
+@pytest.mark.parametrize(
+    ("arn", "target"),
+    [
+        ("minio:sqs::hook:kafka", "hook:kafka"),
+        ("rustfs:sqs:eu-west-1:hook:kafka", "hook:kafka"),
+        ("minio:sqs::hook:webhook", "hook"),
+        ("minio:sqs::2:nats", "2:nats"),
+        ("minio:sqs::1:nats", "nats"),  # as in 0.3.0, where 1 is the account
+    ],
+)
+def test_an_arn_names_a_broker_or_a_webhook(world: S3TestServer, arn: str, target: str) -> None:
+    configure(world, queue_at(arn))
+    make_s3_client(world).put_object(**AT, Key="k", Body=b"")
+    assert queued() == [(target, "ObjectCreated:Put", "k")]
+
+
+@pytest.mark.parametrize(
+    ("arn", "message"),
+    [
+        ("minio:sqs::hook:amqp", "hook:amqp is not in HOLDFAST_EVENT_BROKERS; use .*hook:kafka"),
+        ("aws:sqs:::2", "2 is not in HOLDFAST_WEBHOOKS; use arn:minio:sqs::2:nats"),
+        ("minio:sqs::hook:mysql", "KIND is one of kafka"),
+    ],
+)
+def test_a_wrong_arn_is_corrected(world: S3TestServer, arn: str, message: str) -> None:
+    with pytest.raises(ClientError, match=f"InvalidArgument.*{message}"):
+        configure(world, queue_at(arn))
+
+
+def test_rules_for_brokers_wait_for_the_upgrade_of_all_nodes(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Cluster, "supports_feature_level", lambda _, level: level < BROKERS)
+    configure(world, queue_at("minio:sqs::1:nats"))
+    with pytest.raises(ClientError, match="InvalidRequest"):
+        configure(world, queue_at("minio:sqs::hook:kafka"))

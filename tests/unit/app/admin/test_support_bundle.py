@@ -19,9 +19,10 @@ def test_secrets_in_a_message_are_redacted():
         "HOLDFAST_ROOT_USER": "owner",
         "HOLDFAST_ROOT_PASSWORD": "private-password",
         "HOLDFAST_WEBHOOKS": "hook=https://hook.invalid/private-path",
+        "HOLDFAST_EVENT_BROKERS": "a=redis://:private%2Fbroker@host.invalid?key=k",
         "HOLDFAST_OPENID_PROVIDERS": json.dumps({"company": provider}),
     }
-    reason = "leaked private-client, private-password and private-path"
+    reason = "leaked private-client, private-password, private/broker and private-path"
     snapshot = ClusterSnapshot(
         me="a", nodes=("a",), alive=frozenset("a"), sets=(), not_ready_reason=reason
     )

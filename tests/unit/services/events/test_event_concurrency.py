@@ -10,7 +10,8 @@ import pytest
 from node.base.limits import EVENTS_CONCURRENCY, MAX_EVENTS_CONCURRENCY
 from node.base.model.notifications import NotificationEvent
 from node.services.events.event_backlog import SizeClass
-from node.services.events.webhooks import WebhookSender
+from node.services.events.notification_sender import NotificationSender
+from node.services.events.webhooks import Webhook
 from tests.fakes.virtual_time import run_virtual
 
 
@@ -19,7 +20,7 @@ class Receiver:
 
     def __init__(self, threads, draw_s):
         self.threads, self.draw_s, self.status = asyncio.Semaphore(threads), draw_s, 200
-        self.sender = WebhookSender({"hook": "url"}, self.post, {})
+        self.sender = NotificationSender({"hook": Webhook("url", self.post)})
         self.running = self.peak = self.failures = 0
 
     async def post(self, *_):

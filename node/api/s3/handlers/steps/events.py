@@ -31,7 +31,7 @@ async def require_event_room(request: Request, key: str, version: str = "") -> N
     """Raises Shed if a full queue would refuse the event of a change, which is better not made without it."""
     store = request.store
     event = _EVENTS_OF_OPERATIONS.get(request.operation.name if request.operation else "")
-    if event is None or not any(map(store.outbox.is_refusing, request.services.webhooks)):
+    if event is None or not any(map(store.outbox.is_refusing, request.services.event_targets)):
         return
     info = await store.get_cached_bucket(request.bucket, deadline=request.deadline)
     if info is None or NOTIFICATION not in info.settings:
@@ -40,7 +40,7 @@ async def require_event_room(request: Request, key: str, version: str = "") -> N
         event = "ObjectRemoved:DeleteMarkerCreated"
     for rule in parse_stored_rules(info.settings[NOTIFICATION]):
         if rule.matches(event, key, as_minio=store.webhook_format is not None):
-            store.outbox.require_room(rule.target)
+            store.outbox.require_room(rule.choose_target(request.services.event_targets))
 
 
 async def queue_event_notification(request: Request, event: str, record: Record) -> None:

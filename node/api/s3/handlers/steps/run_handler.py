@@ -33,7 +33,7 @@ async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T
     try:
         if request.method in READ_METHODS:
             return await handler(request)
-        if request.services.webhooks and request.key:
+        if request.services.event_targets and request.key:
             await require_event_room(request, request.key, request.query.get("versionId", ""))
         if (gate := request.services.write_gate) is None:
             return await handler(request)
