@@ -37,7 +37,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture(scope="package")
 def world() -> Iterator[DevCluster]:
     """One node with two drives. test_cluster.py overrides it with four nodes."""
-    # The settings forms need a webhook and a replication target. Their port is bound but refuses connections.
+    # The settings forms need a webhook, a broker and a replication target. Their port refuses connections.
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -46,6 +46,7 @@ def world() -> Iterator[DevCluster]:
             drives=2,
             HOLDFAST_WEBSITE_DOMAIN="sites.test",
             HOLDFAST_WEBHOOKS=f"audit=http://{address}/events",
+            HOLDFAST_EVENT_BROKERS=f"audit=redis://{address}?key=events",
             HOLDFAST_REPLICATION_TARGETS=f"backup=http://backup-key:backup-secret@{address}",
         ) as cluster:
             wait_for_console(cluster.members[0].console)

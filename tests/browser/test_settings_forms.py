@@ -280,6 +280,26 @@ def test_every_form_shows_the_stored_state_and_saves_only_edits(console: Page, a
             assert api.get(case.api) == json.loads(before.replace(old, new)), title
 
 
+@pytest.mark.parametrize(
+    ("arn", "shown", "entered", "saved"),
+    [
+        ("minio:sqs::audit:webhook", "audit", "audit:redis", "minio:sqs::audit:redis"),
+        ("minio:sqs::audit:redis", "audit:redis", "audit", "aws:sqs:us-east-1:000000000000:audit"),
+    ],
+)
+def test_an_event_rule_names_a_webhook_or_a_broker(
+    console: Page, api: Api, arn: str, shown: str, entered: str, saved: str
+) -> None:
+    setting = "bucket_notification_configuration"
+    rule = {"QueueArn": f"arn:{arn}", "Events": ["s3:ObjectCreated:Put"]}
+    api.put(setting, {"NotificationConfiguration": {"QueueConfigurations": [rule]}})
+    card = card_of(console, "Event notifications", "copies")
+    expect(card.get_by_label("Webhook or broker")).to_have_value(shown)
+    enter(card, "Webhook or broker", entered)
+    save(card, "Saved")
+    assert api.get(setting)["QueueConfigurations"] == [rule | {"QueueArn": f"arn:{saved}"}]
+
+
 def test_a_setting_that_cannot_be_read_has_no_form(visit: Visit, api: Api, iam: Any) -> None:
     listing = allow("s3:ListBucket", f"arn:aws:s3:::{BUCKET}")
     denied = visit(user=new_user(iam, "lister", listing))
