@@ -283,7 +283,7 @@ def test_every_form_shows_the_stored_state_and_saves_only_edits(console: Page, a
 @pytest.mark.parametrize(
     ("arn", "shown", "entered", "saved"),
     [
-        ("minio:sqs::audit:webhook", "audit", "audit:redis", "minio:sqs::audit:redis"),
+        ("aws:sqs:us-east-1:000000000000:audit", "audit", "audit:redis", "minio:sqs::audit:redis"),
         ("minio:sqs::audit:redis", "audit:redis", "audit", "aws:sqs:us-east-1:000000000000:audit"),
     ],
 )

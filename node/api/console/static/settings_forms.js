@@ -46,8 +46,7 @@ const expirations = (tree) => all(tree, "Rule")
   .map((rule) => JSON.stringify([rule.Prefix, rule.Filter, rule.Expiration, rule.NoncurrentVersionExpiration]));
 
 // A target is a webhook's name, or NAME:KIND of a broker.
-const MINIO_QUEUE = /^arn:(?:minio|rustfs):sqs:[^:]*:(?:([^:]+):webhook|([^:]+:(?:kafka|amqp|nats|mqtt|redis)))$/;
-export const eventTarget = (arn) => arn.match(MINIO_QUEUE)?.slice(1).find(Boolean) ?? arn.split(":").at(-1);
+const eventTarget = (arn) => arn.match(/^arn:minio:sqs::(.+:(?:kafka|amqp|nats|mqtt|redis))$/)?.[1] ?? arn.split(":").at(-1);
 const eventArn = (target) => (target.includes(":") ? `arn:minio:sqs::${target}` : `arn:aws:sqs:us-east-1:000000000000:${target}`);
 
 export const FORMS = {

@@ -8,7 +8,7 @@ import { call, ApiError } from "./http.js";
 import { offeredOn } from "./offered.js";
 import { showPublicBadge } from "./public.js";
 import { all, api, ifSet, one, s3 } from "./s3.js";
-import { eventTarget, FORMS } from "./settings_forms.js";
+import { FORMS } from "./settings_forms.js";
 
 const page = document.getElementById("summary");
 const { bucket } = page.dataset;
@@ -131,7 +131,7 @@ async function replication() {
 
 async function notifications() {
   const rules = all(await stored("events"), "QueueConfiguration");
-  return rules.length ? [plural(rules.length, "rule"), notes(rules.map((rule) => `${all(rule, "Event").join(", ")} to ${eventTarget(one(rule, "Queue"))}`))] : off("None");
+  return rules.length ? [plural(rules.length, "rule"), notes(rules.map((rule) => `${all(rule, "Event").join(", ")} to ${one(rule, "Queue").split(":").slice(4).join(":").replace(/^\d{12}:/, "")}`))] : off("None");
 }
 
 async function logging() {
