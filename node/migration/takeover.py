@@ -30,7 +30,7 @@ from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation
 from node.migration.minio_drives.state import TakeoverState
 from node.migration.minio_drives.stored_identities import StoredIdentities
-from node.migration.minio_drives.stored_settings import UnreadableSetting
+from node.migration.minio_drives.stored_settings import UnreadableSetting, list_event_targets
 from node.migration.service import MigrationService
 from node.services.identity.callers import Caller
 
@@ -118,8 +118,8 @@ class Takeover:
     async def _create_bucket(self, name: str) -> Sequence[str]:
         source, deadline = self._migration.sources.for_drives(name), self._new_deadline()
         stored = await source.read_settings()
-        # The rules of a target in MinIO's stored settings are kept. Their events wait until it is configured here.
-        targets = self._services.event_targets | await source.list_event_targets()
+        # The rules of a target that is not configured yet are kept too, and its events wait for it.
+        targets = self._services.event_targets | list_event_targets(stored)
         plan = await plan_settings(
             source,
             replace(self._services, event_targets=targets),

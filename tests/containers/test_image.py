@@ -25,7 +25,9 @@ def test_the_image_has_the_manual_the_alerts_and_an_sbom(images, checkout):
     assert set(shell("cd api/admin && find docs -name '*.md'").split()) == pages
     assert "## WriteQuorumLost" in shell("cat api/admin/docs/ALERTS.md")
     assert shell("cat cli/static/alerts.yml") == (checkout / "alerts.yml").read_text().strip()
-    assert "pkg:pypi/grpcio@" in shell("cat /opt/holdfast/share/sbom.cdx.json")
+    sbom = shell("cat /opt/holdfast/share/sbom.cdx.json")
+    for library in ("grpcio", "aiokafka", "aiormq", "nats-py", "paho-mqtt", "redis"):
+        assert f"pkg:pypi/{library}@" in sbom
 
 
 def test_without_any_setting_a_single_node_keeps_its_data_when_recreated(images, tmp_path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
 from node.app.builders.data_path import DataPath
@@ -82,7 +83,8 @@ def _build_notification_targets(
         token = settings.webhook_tokens.get(name)
         yield name, Webhook(url.value, core.machine.http.post_json, token.value if token else "")
     for name, config in settings.event_brokers.items():
-        connect = partial(create_connection, config, core.machine.files)
+        own = replace(config, store_id=path.cluster.cluster_id.hex())
+        connect = partial(create_connection, own, core.machine.files)
         yield name, Broker(connect, path.cluster.spawn_task)
 
 

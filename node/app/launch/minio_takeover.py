@@ -21,7 +21,6 @@ from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
 from node.base.errors import ConfigError, HoldfastError, Unavailable
-from node.base.model.notifications import is_broker
 from node.migration.minio_drives import stored_settings
 from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
@@ -152,9 +151,10 @@ def _check_first_start(
 def _describe_server_settings(changed: Mapping[str, str]) -> Iterator[str]:
     for name, value in changed.items():
         remedy = f": set {_VARIABLES[name]}={shlex.quote(value)}" if name in _VARIABLES else ""
-        if target := stored_settings.name_event_target(name):
-            variable = "HOLDFAST_EVENT_BROKERS" if is_broker(target) else "HOLDFAST_WEBHOOKS"
-            remedy = f": its events wait until you add {target.partition(':')[0]} to {variable}"
+        if stored_settings.name_event_target(name):
+            subsystem, _, target = name.partition(":")
+            variables = f"MINIO_{subsystem.upper()}_*{target and '_'}{target}"
+            remedy = f": its events wait until you set {variables}"
         yield f"{SERVER_SETTING} {name}{remedy}"
 
 

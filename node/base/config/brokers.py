@@ -31,10 +31,10 @@ class _Option:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerKind:
-    """`schemes` maps each to its default port and whether it uses TLS. `libraries` maps modules to requirements."""
+    """`schemes` maps each to its default port and whether it uses TLS. `libraries` are as in pyproject.toml."""
 
     title: str
-    libraries: Mapping[str, str]
+    libraries: tuple[str, ...]
     schemes: Mapping[str, tuple[int, bool]]
     options: Mapping[str, _Option]
     path: str = ""  # the pattern of the URL's path
@@ -50,7 +50,7 @@ _TLS_OPTIONS = {
 KINDS = {
     "kafka": BrokerKind(
         title="Kafka",
-        libraries={"aiokafka": "aiokafka~=0.15.0"},
+        libraries=("aiokafka~=0.15.0",),
         schemes={"kafka": (9092, False), "kafka+tls": (9093, True)},
         options={
             "topic": _Option(r"[A-Za-z0-9._-]{1,249}", None, "letters, digits, '.', '_' and '-'"),
@@ -60,7 +60,7 @@ KINDS = {
     ),
     "amqp": BrokerKind(
         title="AMQP",
-        libraries={"aiormq": "aiormq~=7.2.6"},
+        libraries=("aiormq~=7.2.6",),
         schemes={"amqp": (5672, False), "amqps": (5671, True)},
         options={
             "exchange": _Option(
@@ -76,7 +76,7 @@ KINDS = {
     ),
     "nats": BrokerKind(
         title="NATS",
-        libraries={"nats": "nats-py~=2.17.0", "nkeys": "nkeys~=0.2.1"},
+        libraries=("nats-py~=2.17.0", "nkeys~=0.2.1"),
         schemes={"nats": (4222, False), "nats+tls": (4222, True)},
         options={
             "subject": _Option(r"[^\s.*>]+(\.[^\s.*>]+)*", None, "a subject without wildcards"),
@@ -88,7 +88,7 @@ KINDS = {
     ),
     "mqtt": BrokerKind(
         title="MQTT",
-        libraries={"paho": "paho-mqtt~=2.2.0"},
+        libraries=("paho-mqtt~=2.2.0",),
         schemes={
             "mqtt": (1883, False),
             "mqtts": (8883, True),
@@ -103,7 +103,7 @@ KINDS = {
     ),
     "redis": BrokerKind(
         title="Redis",
-        libraries={"redis": "redis~=8.2.1"},
+        libraries=("redis~=8.2.1",),
         schemes={"redis": (6379, False), "rediss": (6379, True)},
         options={"key": _Option(_ANY, None), "format": _Option("access|namespace", "access")},
         path="[0-9]{1,5}",
@@ -124,6 +124,7 @@ class BrokerConfig:
     secret: Secret  # the password or token, which may be empty
     path: str  # without the first slash
     options: Mapping[str, str] = field(hash=False)
+    store_id: str = ""  # the sender's, which the node adds
 
     def is_on(self, option: str) -> bool:
         return self.options[option] == "on"

@@ -195,7 +195,7 @@ def remove_repeated_rules(document: Element) -> None:
         seen.add(meaning)
 
 
-def _parse_target(arn: str) -> str:
+def parse_target(arn: str) -> str:
     if queue := _QUEUE_OF_MINIO.fullmatch(arn):
         return f"{queue[1]}:{queue[2]}".removesuffix(":webhook")
     if queue := _QUEUE.fullmatch(arn):
@@ -207,7 +207,7 @@ def _parse_target(arn: str) -> str:
 
 
 def _parse_rule(element: Element) -> NotificationRule:
-    target = _parse_target(child_text(element, "Queue"))
+    target = parse_target(child_text(element, "Queue"))
     events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
     for event in events:
         if event not in KNOWN:

@@ -214,9 +214,6 @@ class DriveSource(Source):
             self._settings = await self._drives.run(read)
         return self._settings
 
-    async def list_event_targets(self) -> frozenset[str]:
-        return await self._drives.run(stored_settings.list_event_targets)
-
     async def fetch_setting(self, subresource: str) -> HttpResponse:
         document = (await self.read_settings()).documents.get(subresource, b"")
         return HttpResponse(200 if document else 404, {}, document)

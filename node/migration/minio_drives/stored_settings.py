@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
 import msgspec
 
+from node.api.s3.messages.xml_parser import parse_untrusted_xml
 from node.base.config.brokers import KINDS
 from node.base.config.minio_brokers import UNNAMED_TARGET
 from node.base.config.minio_names import MINIO_SYSTEM
+from node.base.errors import CodedError
 from node.base.limits import ARCHIVE_UNPACKED_BYTES
+from node.base.model.notifications import parse_target
 from node.migration.minio_drives.installation import Installation
 from node.migration.minio_drives.key_walk import KeyWalker
 from node.migration.minio_drives.object_data import UnreadableData, read_data
@@ -155,13 +159,16 @@ def name_event_target(setting: str) -> str:
     return f"{name}:{kind}" if kind in KINDS else ""
 
 
-def list_event_targets(installation: Installation) -> frozenset[str]:
-    """Returns the enabled webhooks and brokers that `mc admin config set` stored."""
-    try:
-        changed = list_changed_settings(read_server_settings(installation))
-    except UnreadableSetting:
-        return frozenset()
-    return frozenset(filter(None, map(name_event_target, changed)))
+def list_event_targets(bucket: StoredBucket) -> set[str]:
+    """Returns the webhooks and supported brokers that the bucket's rules name."""
+    found = set()
+    with suppress(ValueError):  # applying the document reports it
+        for queue in parse_untrusted_xml(bucket.documents.get("notification", b"")).iterfind(
+            "{*}QueueConfiguration/{*}Queue"
+        ):
+            with suppress(CodedError):
+                found.add(parse_target((queue.text or "").strip()))
+    return found
 
 
 def read_json(installation: Installation, key: str) -> Any:

@@ -26,15 +26,21 @@ HANDSHAKE_S = 0.9 * CONNECT_S  # before the caller's timeout, which cannot name 
 PING_EVERY_S = 30.0  # Redis and proxies may close an idle connection
 SEQUENCER_LIFETIME_S = 86_400
 
-# Sets a field, or removes it if the value is empty, unless a newer event was applied. Lua's `<` follows the locale.
+# Sets a field, or removes it if the value is empty, unless a newer event was applied. Sequencers start again in a
+# promoted standby or a restored store, so the times decide between stores. Lua's `<` on strings follows the locale.
 _UPDATE_ROW = """
-local field, value, new, last = ARGV[1], ARGV[2], ARGV[3], redis.call('GET', KEYS[2]) or ''
-for i = 1, #last do
-  local difference = (new:byte(i) or -1) - last:byte(i)
-  if difference < 0 then return 0 elseif difference > 0 then break end
+local field, value, store, time, new = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local last_store, last_time, last = (redis.call('GET', KEYS[2]) or ''):match('^(%S*) (%S+) (%S*)$')
+if last_store == store then
+  for i = 1, #last do
+    local difference = (new:byte(i) or -1) - last:byte(i)
+    if difference < 0 then return 0 elseif difference > 0 then break end
+  end
+elseif last_store and tonumber(time) < tonumber(last_time) then
+  return 0
 end
 if value == '' then redis.call('HDEL', KEYS[1], field) else redis.call('HSET', KEYS[1], field, value) end
-redis.call('SET', KEYS[2], new, 'EX', ARGV[4])
+redis.call('SET', KEYS[2], store .. ' ' .. time .. ' ' .. new, 'EX', ARGV[6])
 return 1
 """
 _REFUSALS = {
@@ -121,7 +127,8 @@ class RedisConnection:
                 else msgspec.json.encode({"Records": [record]})
             )
             keys = key, f"{key}:sequencer:{event.path}"
-            values = event.path, row, record["s3"]["object"]["sequencer"], SEQUENCER_LIFETIME_S
+            age = self._config.store_id, str(event.time_s), record["s3"]["object"]["sequencer"]
+            values = event.path, row, *age, SEQUENCER_LIFETIME_S
             error = await self._send("EVAL", _UPDATE_ROW, len(keys), *keys, *values)
         if error:
             raise _explain(error) from error.__cause__

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
@@ -199,5 +200,7 @@ def describe_connection_failure(error: BaseException) -> str:
     for _ in range(_MAX_CAUSES):  # an error that was raised again from its wrapper makes a cycle
         if isinstance(cause, ssl.SSLCertVerificationError):
             return f"its certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE"
+        if isinstance(cause, socket.gaierror):
+            return "its host name cannot be resolved"
         cause = cause and (cause.__cause__ or cause.__context__)
     return type(error).__name__

@@ -136,27 +136,54 @@ def test_a_takeover_keeps_the_rules_and_sends_the_same_messages(servers, brokers
         assert mc(servers, "event", "ls", "new/by-holdfast", new=node.target) == rules
 
 
-def test_the_events_of_a_broker_in_minios_stored_settings_wait_for_its_url(
+def test_a_takeover_keeps_the_events_of_brokers_that_are_configured_later(
     servers, brokers, tmp_path
 ):
-    redis, writer = brokers[-1], Writer("stored")
-    minio = MinioFolders(servers, tmp_path, 1)
+    """MinIO has stored the settings of one broker, and the owner forgets the variables of the other."""
+    (nats, _, redis), writer = brokers[2:], Writer("later")
+    nats.create("later")
+    minio = MinioFolders(servers, tmp_path, 1, **nats.minio_variables("bus", "later"))
     setting = (
-        f"address=127.0.0.1:{redis.port} key=stored format=access user={USER} password={PASSWORD}"
+        f"address=127.0.0.1:{redis.port} key=later format=access user={USER} password={PASSWORD}"
     )
     with minio:
         minio.mc("admin", "config", "set", "old", "notify_redis:cache", *setting.split())
     with minio:
-        add_rules(minio.s3, "stored", ["cache:redis"])
-    remedy = "notify_redis:cache: its events wait until you add cache to HOLDFAST_EVENT_BROKERS"
+        add_rules(minio.s3, "later", ["cache:redis", "bus:nats"])
+    remedy = "notify_redis:cache: its events wait until you set MINIO_NOTIFY_REDIS_*_cache"
     with Successor(minio) as node:
         node.wait_until_idle()
         writer.write(node.s3)
         assert remedy in " ".join(node.command("status", code=None).split())
-        node.restart(HOLDFAST_EVENT_BROKERS=f"cache={redis.url('stored')}")
-        writer.wait_for([redis])
-        node.command("migrate", "verify", "stored")
+        node.restart(**minio.env, **redis.minio_variables("cache", "later"))
+        writer.wait_for([nats, redis])
+        node.command("migrate", "verify", "later")
         node.finish()
+
+
+def test_a_restored_store_needs_the_feature_level_and_continues_a_hash(servers, brokers):
+    redis = brokers[-1]
+    settings = {"HOLDFAST_EVENT_BROKERS": f"a={redis.url('rows').replace('access', 'namespace')}"}
+
+    def write(node, body):
+        etag = node.s3.put_object(Bucket="restored", Key="k", Body=body)["ETag"].strip('"')
+        until("the new row", lambda: etag in (redis.cli("HGET", "rows", "restored/k") or ""))
+
+    first = Holdfast(servers, drives=1, **settings)
+    add_rules(first.s3, "restored", ["a:redis"])
+    for body in (b"1", b"2", b"3"):
+        write(first, body)
+    (servers.dir / "passphrase").write_text("a passphrase of the backup")
+    file = "first.backup", "--passphrase-file", "passphrase"
+    first.command("backup", "create", *file)
+    first.stop()
+    second = Holdfast(servers, drives=1, HOLDFAST_FEATURE_LEVEL=7, **settings)
+    assert "feature level 8" in second.command("backup", "restore", *file, code=1)
+    assert not second.s3.list_buckets()["Buckets"]
+    second.restart(HOLDFAST_FEATURE_LEVEL=None)
+    second.command("backup", "restore", *file)
+    write(second, b"4")
+    second.stop()
 
 
 def test_tls_and_passwords_are_checked(servers, brokers):

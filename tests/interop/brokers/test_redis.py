@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import json
 import ssl
 
 import pytest
+from msgspec import structs
 
+from node.base.config.brokers import parse_broker_url
 from node.base.model.notifications import NotificationEvent
 from node.runtime.brokers import redis as module
 from node.runtime.brokers.connection import BrokerError
@@ -83,6 +86,25 @@ async def test_a_row_follows_the_newest_event(broker, steps, row):
     expected = {"bucket/a": {"Records": [json.loads(make_event("a", *row).record)]}} if row else {}
     assert read_hash(broker, "rows") == expected
     assert 0 < broker.cli("TTL", "rows:sequencer:bucket/a") <= 86_400
+
+
+@in_node_loop
+async def test_a_row_follows_a_standby_whose_sequencers_are_lower(broker):
+    config = parse_broker_url(hash_url(broker, "moved"))
+    steps = [  # the store, the event, and the row afterwards
+        ("primary", 10.5, PUT, "5", "5"),
+        ("standby", 20.0, PUT, "1", "1"),
+        ("primary", 11.0, DELETE, "6", "1"),  # from its queue, when it returns
+        ("standby", 19.0, PUT, "2", "2"),  # a node with a slower clock
+        ("primary", 100.0, PUT, "7", "7"),
+    ]
+    for store, time_s, name, sequencer, expected in steps:
+        link = module.RedisConnection(dataclasses.replace(config, store_id=store), None)
+        await link.open()
+        await link.publish(structs.replace(make_event("a", name, sequencer), time_s=time_s))
+        await link.close()
+        (record,) = read_hash(broker, "moved")["bucket/a"]["Records"]
+        assert record["s3"]["object"]["sequencer"] == expected
 
 
 def test_replaying_minios_records_gives_minios_list_and_hash(broker, servers):

@@ -5,7 +5,9 @@ from __future__ import annotations
 import shlex
 import sys
 import tomllib
+from importlib import metadata
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.parse import quote
 
 import pytest
@@ -154,9 +156,10 @@ def test_a_disabled_target_of_minio_is_ignored():
     assert not settings.event_brokers and not settings.warnings
 
 
+@pytest.mark.parametrize("found", [metadata.PackageNotFoundError(), ["0.1.0"]])
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_missing_library_is_an_error_with_the_command_to_install_it(kind, monkeypatch):
-    monkeypatch.setitem(sys.modules, next(iter(KINDS[kind].libraries)), None)
+def test_a_missing_library_is_an_error_with_the_command_to_install_it(kind, found, monkeypatch):
+    monkeypatch.setattr(metadata, "version", Mock(side_effect=found))
     with pytest.raises(InvalidConfig, match=f"a:{kind} needs") as refused:
         load_settings(OWN | {"event_brokers": f"a={URLS[kind]}"}, {})
     project = tomllib.loads((ROOT_FOLDER / "pyproject.toml").read_text())["project"]
@@ -165,7 +168,7 @@ def test_a_missing_library_is_an_error_with_the_command_to_install_it(kind, monk
 
 
 def test_minios_variables_start_a_node_that_lacks_the_library(monkeypatch):
-    monkeypatch.setitem(sys.modules, "redis", None)
+    monkeypatch.setattr(metadata, "version", Mock(side_effect=metadata.PackageNotFoundError))
     settings = start_as_minio("redis", ADDRESS="a:1", KEY="k")
     assert settings.event_targets == {"A:redis"} and "pip install 'redis" in settings.warnings[0]
 

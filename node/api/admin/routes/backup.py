@@ -10,7 +10,9 @@ from fastapi import APIRouter, Request
 from node.api.admin.access_control import AccessControl
 from node.api.admin.models.base import ApiModel
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.base.config.feature_levels import OLDEST
 from node.base.model.names import check_bucket_name
+from node.base.model.setting_levels import find_settings_level
 from node.services.backup import encryption, plan
 from node.services.backup.contents import (
     Backup,
@@ -81,6 +83,9 @@ def add_backup_routes(router: APIRouter, services: RouteServices, access: Access
             raise InvalidBackup("the page has too many records")
         for bucket in page.buckets:
             check_bucket_name(bucket.name)
+            level = find_settings_level(bucket.settings, services.settings.event_targets)
+            if level > OLDEST:
+                await services.store.require_feature_level(level, deadline=deadline)
         # Even without records, this loads the accounts that the buckets' labels depend on.
         await services.identity.backup.restore_page(page.identities, deadline=deadline)
         if page.remote_claims:

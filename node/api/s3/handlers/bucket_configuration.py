@@ -21,10 +21,11 @@ from node.api.s3.messages.xml_bodies import malformed_xml_error
 from node.api.s3.messages.xml_schema import Grammar
 from node.api.s3.types import Handler, Reply, Request, reply_from_xml, xml_reply
 from node.base import limits
-from node.base.config.feature_levels import BROKERS, CHANGE_EVENTS, COLD, SCALE
+from node.base.config.feature_levels import COLD, OLDEST
 from node.base.errors import CodedError, NoSuchBucket
 from node.base.model import lifecycle_rules, notifications, replication
 from node.base.model.grants import ACL
+from node.base.model.setting_levels import find_notification_level
 from node.base.model.versions import ENABLED, VERSIONING
 from node.base.xml_writer import Xml, element, elements
 from node.services.buckets import access_log
@@ -404,16 +405,12 @@ async def put_notification(request: Request) -> Reply:
     document = xml_schema.parse_and_validate(
         request.document, NOTIFICATION.root, NOTIFICATION.grammar
     )
-    for rule in notifications.parse_rules(document):
+    rules, targets = notifications.parse_rules(document), request.services.event_targets
+    for rule in rules:
         rule.check_filter_length()
-        target = rule.choose_target(request.services.event_targets)
-        _require_event_target(target, request.services.event_targets)
-        if notifications.is_broker(target):
-            await request.store.require_feature_level(BROKERS, deadline=request.deadline)
-        if rule.reports_reads:  # an older node would fail every write to the bucket
-            await request.store.require_feature_level(SCALE, deadline=request.deadline)
-        if rule.names_tag_or_lifecycle_events:
-            await request.store.require_feature_level(CHANGE_EVENTS, deadline=request.deadline)
+        _require_event_target(rule.choose_target(targets), targets)
+    if (level := find_notification_level(rules, targets)) > OLDEST:
+        await request.store.require_feature_level(level, deadline=request.deadline)
     notifications.remove_repeated_rules(document)
     request.document = xml_schema.serialize_document(document).encode()
     return await NOTIFICATION.put(request)

@@ -10,6 +10,7 @@ from contextlib import suppress
 import pytest
 
 from node.app.builders import object_jobs
+from node.base.config.brokers import parse_brokers
 from node.base.model.notifications import NOTIFICATION, NotificationEvent
 from node.runtime.brokers.connection import BrokerError, EventRejected
 from node.services.events.brokers import IDLE_S, Broker
@@ -74,7 +75,7 @@ class FakeConnection:
 
 class BrokerCluster(WebhookCluster):
     webhooks = {}
-    event_brokers = {"hook:kafka": None}
+    event_brokers = parse_brokers("hook=kafka://host?topic=t")
 
 
 def run_with_broker(monkeypatch, fake, scenario, cluster=BrokerCluster):
