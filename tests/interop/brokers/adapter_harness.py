@@ -7,11 +7,13 @@ import contextlib
 import functools
 import gc
 import json
+import logging.handlers
 import os
 import ssl
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
@@ -25,10 +27,16 @@ from tests.servers.brokers.base import PASSWORD, Broker
 from tests.servers.process import Servers
 
 HUNG_S = 60  # only ends a test that would otherwise hang
+_is_strict = ContextVar("is_strict", default=False)
 
 
 def make_event(
-    key: str = "a", name: str = "ObjectCreated:Put", sequencer: str = "1", padding: int = 0
+    key: str = "a",
+    name: str = "ObjectCreated:Put",
+    sequencer: str = "1",
+    padding: int = 0,
+    *,
+    bucket: str = "bucket",
 ) -> NotificationEvent:
     record = {
         "eventName": name,
@@ -36,7 +44,7 @@ def make_event(
         "s3": {"object": {"key": key, "sequencer": sequencer}},
         "padding": "x" * padding,
     }
-    return NotificationEvent("target", "bucket", key, sequencer, 0.0, json.dumps(record))
+    return NotificationEvent("target", bucket, key, sequencer, 0.0, json.dumps(record))
 
 
 def make_tls(servers: Servers, *, with_certificate: bool = False) -> ssl.SSLContext:
@@ -60,30 +68,62 @@ async def wait_until(check: Callable[[], Any]) -> None:
             await asyncio.sleep(0.005)
 
 
-def in_node_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Runs a test, and fails it if a task or socket remains, or if the event loop would have logged an error."""
+async def settle(check: Callable[[], Any], iterations: int = 20) -> None:
+    """Waits for what needs neither a timer nor the broker. It counts loop iterations, so load cannot fail it."""
+    for _ in range(iterations):
+        if check():
+            return
+        await asyncio.sleep(0)
+    assert check(), asyncio.all_tasks()
 
-    async def run(arguments: dict[str, Any]) -> None:
-        errors: list[Any] = []
+
+def in_node_loop(
+    test: Callable[..., Awaitable[None]],
+    *,
+    limit_s: float = HUNG_S,
+    is_strict: bool = False,
+) -> Callable[..., None]:
+    """Runs a test, and fails it if a task, socket or thread remains, or if a library or the loop logs anything."""
+
+    async def run(arguments: dict[str, Any], errors: list[Any]) -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        _is_strict.set(is_strict)
         sockets, threads = list_sockets(), set(threading.enumerate())
-        gc.disable()  # it would close a leaked socket
-        try:
-            async with asyncio.timeout(HUNG_S):
-                await test(**arguments)
-            await wait_until(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
-            await asyncio.get_running_loop().shutdown_default_executor()
-            await wait_until(lambda: set(threading.enumerate()) <= threads)
-        finally:
-            gc.enable()
-        gc.collect()
-        assert not errors
+        async with asyncio.timeout(limit_s):
+            await test(**arguments)
+        await _wait_for_release(sockets)
+        await asyncio.get_running_loop().shutdown_default_executor()
+        await wait_until(lambda: set(threading.enumerate()) <= threads)
+        gc.collect()  # reports exceptions that were never retrieved
 
     @functools.wraps(test)
     def wrapper(**arguments: Any) -> None:
-        run_event_loop(run(arguments))
+        errors: list[Any] = []
+        log = logging.handlers.BufferingHandler(10_000)
+        logging.getLogger().addHandler(log)
+        gc.disable()  # it would close a leaked socket
+        gc.freeze()  # the collections then examine only this test's objects
+        try:
+            run_event_loop(run(arguments, errors))
+            gc.collect()
+        finally:
+            gc.unfreeze()
+            gc.enable()
+            logging.getLogger().removeHandler(log)
+        assert not errors, errors
+        assert not log.buffer, [record.getMessage() for record in log.buffer]
 
     return wrapper
+
+
+def in_strict_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Like `in_node_loop`, but tasks and sockets must end at once. The test has time to restart a large broker."""
+    return in_node_loop(test, limit_s=5 * HUNG_S, is_strict=True)
+
+
+async def _wait_for_release(sockets: set[str]) -> None:
+    wait = settle if _is_strict.get() else wait_until
+    await wait(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
 
 
 class Adapter:
@@ -93,12 +133,22 @@ class Adapter:
         self.kind = kind
 
     @contextlib.asynccontextmanager
+    async def create(
+        self, url: str, tls: ssl.SSLContext | None = None
+    ) -> AsyncIterator[BrokerConnection]:
+        """Yields a connection that is not open yet."""
+        connection = self.kind(parse_broker_url(url), tls)
+        try:
+            yield connection
+        finally:
+            async with asyncio.timeout(HUNG_S / 2):
+                await connection.close()
+
+    @contextlib.asynccontextmanager
     async def connect(
         self, url: str, tls: ssl.SSLContext | None = None
     ) -> AsyncIterator[BrokerConnection]:
-        async with contextlib.AsyncExitStack() as stack:
-            connection = self.kind(parse_broker_url(url), tls)
-            stack.push_async_callback(connection.close)
+        async with self.create(url, tls) as connection:
             await connection.open()
             yield connection
 
@@ -115,38 +165,47 @@ class Adapter:
     async def check_frozen(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
         """Closes one connection with full buffers and one that is still opening, while the broker hangs."""
         sockets = list_sockets()
+        # More than the kernel buffers, so that some data cannot be sent.
+        events = [make_event(str(number), padding=100_000) for number in range(128)]
         try:
             async with self.connect(url, tls) as connection:
                 freeze(broker)
-                event = make_event(padding=100_000)
-                calls = [asyncio.create_task(connection.publish(event)) for _ in range(100)]
-                with pytest.raises((TimeoutError, BrokerError)):
-                    async with asyncio.timeout(0.2):
-                        await self.send(url, tls)
-                assert not (done := [call for call in calls if call.done()]), done[0]
-                calls.pop(0).cancel()
+                calls = [asyncio.create_task(connection.publish(event)) for event in events]
+                async with self.create(url, tls) as other:
+                    opening = asyncio.create_task(other.open())
+                    done, _ = await asyncio.wait([opening, *calls], timeout=0.3)
+                    assert not done, done
+                    cancelled, calls = [opening, *calls[:15]], calls[15:]
+                    for call in cancelled:
+                        call.cancel()
+                    await asyncio.wait(cancelled)
+                assert not (early := [call for call in calls if call.done()]), early[0]
+                calls.pop(0).cancel()  # this one has no time to end before the connection closes
+            await settle(lambda: all(call.done() for call in calls), 20 * len(calls))
             results = await asyncio.gather(*calls, return_exceptions=True)
             assert {type(result) for result in results} == {BrokerError}, set(map(repr, results))
-            await wait_until(lambda: len(asyncio.all_tasks()) == 1 and list_sockets() <= sockets)
+            await _wait_for_release(sockets)
             await wait_until(lambda: all("mqtt" not in t.name for t in threading.enumerate()))
         finally:
             broker.thaw()
 
     async def check_cancelled(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
-        """Cancels `open` after each number of loop iterations. Python 3.11's `wait_for` can lose a cancellation."""
-        for iterations in range(1, 30):
-            connection = self.kind(parse_broker_url(url), tls)
-            opening = asyncio.create_task(connection.open())
-            for _ in range(iterations):
-                await asyncio.sleep(0)
-                time.sleep(0.001)  # noqa: ASYNC251 (lets the broker respond between two iterations)
-            was_running = opening.cancel()
-            await asyncio.wait([opening])
-            await connection.close()
+        """Cancels `open` after more and more loop iterations, until it finishes first.
+
+        Python 3.11's `wait_for` can lose a cancellation.
+        """
+        iterations, was_running = 0, True
+        while was_running:
+            async with self.create(url, tls) as connection:
+                opening = asyncio.create_task(connection.open())
+                for _ in range(iterations):
+                    await asyncio.sleep(0)
+                    time.sleep(0.001)  # noqa: ASYNC251 (lets the broker respond between two iterations)
+                was_running = opening.cancel()
+                await asyncio.wait([opening])
             assert opening.cancelled() == was_running, iterations
-            if not was_running:
-                opening.result()
-                break
+            iterations += 1 if iterations < 30 else iterations // 8
+        opening.result()
 
     async def check_killed(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
         """Kills the broker under waiting calls. They fail, and the connection does not return with the broker."""
@@ -163,6 +222,19 @@ class Adapter:
             assert {repr(result) for result in results} == {"BrokerError('closed the connection')"}
             with pytest.raises(BrokerError):
                 await connection.publish(make_event())
+
+    async def check_crash(self, broker: Broker, connection: BrokerConnection) -> None:
+        """Kills the broker under one waiting call, which fails. It leaves the broker dead."""
+        freeze(broker)
+        call = asyncio.create_task(connection.publish(make_event("lost")))
+        for _ in range(
+            20
+        ):  # several iterations, however long each takes, so that the call has sent its event
+            await asyncio.sleep(0.005)
+        broker.process.kill()
+        with pytest.raises(BrokerError, match="closed the connection"):
+            await call
+        broker.process.wait()
 
 
 def freeze(broker: Broker) -> None:

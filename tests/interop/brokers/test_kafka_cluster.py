@@ -16,11 +16,13 @@ from node.runtime.brokers.adapters import create_connection
 from node.runtime.network.event_loop import run_event_loop
 from node.runtime.system.file_threads import FileThreads
 from node.services.events.brokers import Broker
-from tests.interop.brokers.leak_checks import make_event
+from tests.interop.brokers.adapter_harness import HUNG_S, freeze, make_event
 from tests.servers.brokers.kafka import Kafka
 
-pytestmark = pytest.mark.full
-SESSION_MS = 15_000  # longer than a delivery waits, so that a frozen broker still counts as in sync
+pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
+SESSION_MS = (
+    25_000  # far longer than a delivery waits, so that a frozen broker still counts as in sync
+)
 
 
 class Member(Kafka):
@@ -58,7 +60,7 @@ async def create_sender(members, topic, replicas):
 
 
 async def deliver(sender, event):
-    for _ in range(300):
+    for _ in range(600):
         if (failure := await sender.deliver(event)) is None:
             return
         await asyncio.sleep(0.2)
@@ -69,7 +71,7 @@ def test_an_event_is_not_acknowledged_before_the_second_copy_exists(members):
     async def scenario():
         sender = await create_sender(members, "copied", [[1, 2]])
         await deliver(sender, make_event())
-        members[1].freeze()
+        freeze(members[1])
         try:
             assert await sender.deliver(make_event()) is not None
         finally:
@@ -91,9 +93,9 @@ def test_no_acknowledged_event_is_lost_with_a_leader(members):
     async def scenario():
         sender = await create_sender(members, "failover", [[1, 2], [2, 3], [3, 1]])
         await asyncio.gather(*(send(sender, key) for key in keys))
-        found = {f"bkt/{key}": {} for key in keys}
+        found = {f"bucket/{key}": {} for key in keys}
         async with (
-            asyncio.timeout(60),
+            asyncio.timeout(HUNG_S),
             AIOKafkaConsumer(
                 "failover",
                 bootstrap_servers=f"127.0.0.1:{members[0].open_port}",

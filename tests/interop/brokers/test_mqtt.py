@@ -151,8 +151,10 @@ async def test_only_a_broker_without_version_5_gets_3_1_1(broker, refusal, refus
 
 
 @in_node_loop
-async def test_a_cancelled_event_counts_towards_the_receive_maximum():
-    packets, writers = [], []
+async def test_a_cancelled_event_counts_towards_the_receive_maximum(monkeypatch):
+    packets, writers, clock = [], [], [100.0]
+    # With the real clock, a stall of one second would send the ping early or make its response late.
+    monkeypatch.setattr("paho.mqtt.client.time_func", lambda: clock[0])
 
     async def handle(reader, writer):
         await read_packet(reader)
@@ -169,6 +171,8 @@ async def test_a_cancelled_event_counts_towards_the_receive_maximum():
         calls = [asyncio.create_task(link.publish(make_event())) for _ in range(3)]
         await asyncio.sleep(0)
         calls[0].cancel()
+        await wait_until(lambda: len(packets) >= 2)
+        clock[0] += 1
         await wait_until(lambda: ping in packets)  # the connection is idle, and is kept alive
         assert packets.index(ping) == 2
         writers[0].write(b"\x40\x02\x00\x01\x40\x03\x00\x02\x97")

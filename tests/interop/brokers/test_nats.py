@@ -16,6 +16,7 @@ import pytest
 from node.runtime.brokers import nats as module
 from node.runtime.brokers.connection import BrokerError, EventRejected
 from tests.interop.brokers.adapter_harness import (
+    HUNG_S,
     Adapter,
     in_node_loop,
     make_event,
@@ -45,6 +46,12 @@ def broker(servers):
         for user, rights in permissions.items()
     ]
     return Nats(servers, authorization={"users": users, "timeout": 60}, max_payload=MAX_PAYLOAD)
+
+
+@pytest.fixture(autouse=True)
+def _wait_for_a_slow_server(monkeypatch):
+    for limit in ("GREETING_S", "STREAM_ACK_S"):
+        monkeypatch.setattr(module, limit, HUNG_S)
 
 
 async def read(broker, stream, count):
@@ -85,11 +92,14 @@ async def test_a_missing_stream_is_explained_also_if_the_subject_has_subscribers
     async def respond(message):
         await message.respond(b"{}")
 
-    other = await nats.connect(f"127.0.0.1:{broker.port}", user=USER, password=PASSWORD)
+    other = await nats.connect(
+        f"127.0.0.1:{broker.port}", user=USER, password=PASSWORD, connect_timeout=HUNG_S
+    )
     try:
         for callback in (respond, None):
             subscription = await other.subscribe("streamless", cb=callback)
-            await other.jetstream().account_info()  # the server has the subscription after this
+            # The server has the subscription after this.
+            await other.jetstream(timeout=HUNG_S).account_info()
             if not callback:
                 monkeypatch.setattr(module, "STREAM_ACK_S", 0.1)
             await adapter.check_refusal(url, text)

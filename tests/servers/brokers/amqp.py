@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import secrets
-import socket
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.parse import quote
 
 import aiormq
 
-from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
-from tests.servers.process import ROOT, Servers, free_port, report_missing, stop
+from tests.servers.brokers.base import (
+    PASSWORD,
+    USER,
+    Broker,
+    Message,
+    format_address,
+    is_listening,
+    run_in_thread,
+)
+from tests.servers.process import ROOT, Servers, free_port, report_missing
 
 OTHER_HOST = "other/host"  # a second virtual host
 STRANGER = "stranger"  # has PASSWORD, and may only connect
@@ -50,7 +55,7 @@ class RabbitMq(Broker):
         # Erlang would start it as a daemon, which would outlive the test.
         command = [_HOME / "bin/epmd", "-address", "127.0.0.1", "-port", self._mapper_port]
         mapper = servers.start(f"{self.name}-epmd", command)
-        servers.wait(f"{self.name}-epmd", mapper, lambda: _is_listening(self._mapper_port))
+        servers.wait(f"{self.name}-epmd", mapper, lambda: is_listening(self._mapper_port))
         self.start()
 
     def _write_settings(self) -> None:
@@ -85,6 +90,8 @@ class RabbitMq(Broker):
             {{auth_mechanisms, ['PLAIN', 'EXTERNAL']}},
             {{ssl_cert_login_from, common_name}},
             {{load_definitions, "{self.dir}/definitions.json"}},
+            {{handshake_timeout, 60000}},
+            {{ssl_handshake_timeout, 60000}},
             {{max_message_size, 1048576}}
         ]}}].""")
 
@@ -107,11 +114,7 @@ class RabbitMq(Broker):
             RABBITMQ_LOG_BASE=self.dir,
             RABBITMQ_LOGS="-",
         )
-        for port in (self.port, self.tls_port):
-            self.servers.wait(self.name, self.process, lambda port=port: _is_listening(port))
-
-    def stop(self) -> None:
-        stop(self.process)
+        self._wait_for_ports(self.port, self.tls_port)
 
     def call(self, function: str) -> str:
         """Calls "MODULE FUNCTION [ARGUMENTS]" in the server, as rabbitmqctl does with a VM of its own."""
@@ -120,15 +123,12 @@ class RabbitMq(Broker):
         return self.servers.run([program, *options, "-R", "-a", function]).stdout
 
     def on_channel(self, work: Callable[[Any], Awaitable[Any]], host: str = "/") -> Any:
-        """Runs `work` in a thread, because the caller may be in an event loop."""
-
         async def run() -> Any:
             url = f"{self._address()}/{quote(host, safe='')}"
-            async with asyncio.timeout(60), aiormq.connect(url) as connection:
+            async with aiormq.connect(url) as connection:
                 return await work(await connection.channel())
 
-        with ThreadPoolExecutor(1) as pool:
-            return pool.submit(asyncio.run, run()).result()
+        return run_in_thread(run())
 
     def create(
         self, destination: str, arguments: dict[str, Any] | None = None, host: str = "/"
@@ -155,7 +155,7 @@ class RabbitMq(Broker):
 
     def _address(self, *, tls: bool = False, password: str = PASSWORD) -> str:
         scheme, port = ("amqps", self.tls_port) if tls else ("amqp", self.port)
-        return f"{scheme}://{USER}:{quote(password, safe='')}@127.0.0.1:{port}"
+        return format_address(scheme, port, password)
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
         address = self._address(tls=tls, password=password)
@@ -163,7 +163,6 @@ class RabbitMq(Broker):
 
     def minio_variables(self, name: str, destination: str, *, tls: bool = False) -> dict[str, str]:
         values = {
-            "ENABLE": "on",
             "URL": self._address(tls=tls),
             "EXCHANGE": destination,
             "EXCHANGE_TYPE": "direct",
@@ -171,9 +170,4 @@ class RabbitMq(Broker):
             "DURABLE": "on",
             "DELIVERY_MODE": "2",
         }
-        return {f"MINIO_NOTIFY_AMQP_{key}_{name}": value for key, value in values.items()}
-
-
-def _is_listening(port: int) -> bool:
-    with socket.create_connection(("127.0.0.1", port)):
-        return True
+        return self._name_variables(name, values)

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import abc
+import asyncio
 import os
 import signal
-from collections.abc import Mapping
+import socket
+from collections.abc import Awaitable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
-from tests.servers.process import Servers
+from tests.servers.process import START_S, Servers, stop
 
 USER, PASSWORD = "holdfast", "p@ss:w/rd#%&+1"  # a URL must encode most of these characters
 
@@ -27,6 +32,7 @@ class Broker(abc.ABC):
     """
 
     kind: str
+    name: str
     process: Any
 
     def __init__(self, servers: Servers) -> None:
@@ -36,9 +42,9 @@ class Broker(abc.ABC):
     def start(self) -> None:
         """Starts the broker with its previous ports and data, and waits until it takes messages."""
 
-    @abc.abstractmethod
     def stop(self) -> None:
         """Stops the broker cleanly."""
+        stop(self.process)
 
     @abc.abstractmethod
     def create(self, destination: str) -> None:
@@ -62,3 +68,27 @@ class Broker(abc.ABC):
 
     def thaw(self) -> None:
         os.kill(self.process.pid, signal.SIGCONT)
+
+    def _wait_for_ports(self, *ports: int) -> None:
+        for port in ports:
+            self.servers.wait(self.name, self.process, partial(is_listening, port))
+
+    def _name_variables(self, name: str, values: Mapping[str, str]) -> dict[str, str]:
+        """Returns the variables that enable MinIO's target NAME with these settings."""
+        prefix = f"MINIO_NOTIFY_{self.kind.upper()}"
+        return {f"{prefix}_{key}_{name}": text for key, text in {"ENABLE": "on", **values}.items()}
+
+
+def format_address(scheme: str, port: int, password: str) -> str:
+    return f"{scheme}://{USER}:{quote(password, safe='')}@127.0.0.1:{port}"
+
+
+def is_listening(port: int) -> bool:
+    with socket.create_connection(("127.0.0.1", port)):
+        return True
+
+
+def run_in_thread(work: Awaitable[Any]) -> Any:
+    """Uses an event loop of its own, because the caller may be in another."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(asyncio.run, asyncio.wait_for(work, START_S)).result()

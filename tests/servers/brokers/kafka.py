@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
-import socket
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.conn import create_conn
 from aiokafka.protocol.admin import CreateAclsRequest, CreateTopicsRequest
 from aiokafka.protocol.offset import OffsetRequest
 
-from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
+from tests.servers.brokers.base import (
+    PASSWORD,
+    USER,
+    Broker,
+    Message,
+    format_address,
+    run_in_thread,
+)
 from tests.servers.process import (
     ROOT,
     Servers,
     find_system_program,
     free_port,
     report_missing,
-    stop,
     until,
 )
 
@@ -126,17 +128,13 @@ class Kafka(Broker):
     def start(self) -> None:
         command = [*self._java, "kafka.Kafka", self._write_settings()]
         self.process = self.servers.start(self.name, command)
-        for port in (self.port, self.tls_port, self.certificate_port, self.open_port):
-            self.servers.wait(self.name, self.process, lambda port=port: _is_listening(port))
+        self._wait_for_ports(self.port, self.tls_port, self.certificate_port, self.open_port)
         for topic in self._topics:
             self._wait_for_leader(topic)
 
-    def stop(self) -> None:
-        stop(self.process)
-
     def create(self, destination: str, settings: dict[str, str] | None = None) -> None:
         topic = (destination, PARTITIONS, 1, [], list((settings or {}).items()))
-        response = _run(self._request(CreateTopicsRequest([topic], 60_000, False)))
+        response = run_in_thread(self._request(CreateTopicsRequest([topic], 60_000, False)))
         assert response.topic_errors[0][1] == 0, response
         self._topics.append(destination)
         self._wait_for_leader(destination)
@@ -145,11 +143,13 @@ class Kafka(Broker):
         """The permission takes effect a moment after this returns."""
         of_topic, literal, allow, code = 2, 3, 3, {"write": 4, "describe": 8}[operation]
         rule = CreateAclsRequest(of_topic, topic, literal, f"User:{STRANGER}", "*", code, allow)
-        response = _run(self._request(rule))
+        response = run_in_thread(self._request(rule))
         assert response.creation_responses[0][0] == 0, response
 
     def _wait_for_leader(self, topic: str) -> None:
-        until(f"the leader of {topic}", lambda: _run(self._end_offsets(topic)), step_s=0.02)
+        until(
+            f"the leader of {topic}", lambda: run_in_thread(self._end_offsets(topic)), step_s=0.02
+        )
 
     async def _request(self, request: Any) -> Any:
         connection = await create_conn("127.0.0.1", self.open_port)
@@ -172,7 +172,7 @@ class Kafka(Broker):
         ]
 
     def records(self, topic: str) -> list[Any]:
-        return _run(self._consume(topic))
+        return run_in_thread(self._consume(topic))
 
     async def _consume(self, topic: str) -> list[Any]:
         records: list[Any] = []
@@ -190,11 +190,10 @@ class Kafka(Broker):
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
         scheme, port = ("kafka+tls", self.tls_port) if tls else ("kafka", self.port)
-        return f"{scheme}://{USER}:{quote(password, safe='')}@127.0.0.1:{port}?topic={destination}"
+        return f"{format_address(scheme, port, password)}?topic={destination}"
 
     def minio_variables(self, name: str, destination: str, *, tls: bool = False) -> dict[str, str]:
         values = {
-            "ENABLE": "on",
             "BROKERS": f"127.0.0.1:{self.tls_port if tls else self.port}",
             "TOPIC": destination,
             "SASL": "on",
@@ -202,15 +201,4 @@ class Kafka(Broker):
             "SASL_PASSWORD": PASSWORD,
             "TLS": "on" if tls else "off",
         }
-        return {f"MINIO_NOTIFY_KAFKA_{key}_{name}": value for key, value in values.items()}
-
-
-def _is_listening(port: int) -> bool:
-    with socket.create_connection(("127.0.0.1", port)):
-        return True
-
-
-def _run(coroutine: Any) -> Any:
-    """Uses a thread, because the caller may be in an event loop."""
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(asyncio.run, asyncio.wait_for(coroutine, 60)).result()
+        return self._name_variables(name, values)

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import getpass
 import secrets
-import socket
 import time
 from typing import Any
-from urllib.parse import quote
 
 from paho.mqtt.client import CallbackAPIVersion, Client, MQTTMessage, MQTTv5
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
-from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
-from tests.servers.process import START_S, Servers, find_program, free_port, stop
+from tests.servers.brokers.base import (
+    PASSWORD,
+    USER,
+    Broker,
+    Message,
+    format_address,
+)
+from tests.servers.process import START_S, Servers, find_program, free_port
 
 FORBIDDEN_TOPIC = "forbidden"
 
@@ -51,20 +55,14 @@ class Mosquitto(Broker):
             {settings}
         """
         lines = [line.strip() for line in config.splitlines()]
+        self._listeners = [int(line.split()[1]) for line in lines if line.startswith("listener ")]
         (self.dir / "mosquitto.conf").write_text("\n".join(lines))
         self.start()
 
     def start(self) -> None:
-        def is_listening() -> bool:
-            with socket.create_connection(("127.0.0.1", self.port)):
-                return True
-
         command = [find_program("mosquitto"), "-c", self.dir / "mosquitto.conf"]
         self.process = self.servers.start(self.name, command)
-        self.servers.wait(self.name, self.process, is_listening)
-
-    def stop(self) -> None:
-        stop(self.process)
+        self._wait_for_ports(*self._listeners)
 
     def create(self, destination: str) -> None:
         self.read(destination)
@@ -103,16 +101,15 @@ class Mosquitto(Broker):
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
         scheme, port = ("mqtts", self.tls_port) if tls else ("mqtt", self.port)
-        return f"{scheme}://{USER}:{quote(password, safe='')}@127.0.0.1:{port}?topic={destination}"
+        return f"{format_address(scheme, port, password)}?topic={destination}"
 
     def minio_variables(self, name: str, destination: str, *, tls: bool = False) -> dict[str, str]:
         scheme, port = ("ssl", self.tls_port) if tls else ("tcp", self.port)
         values = {
-            "ENABLE": "on",
             "BROKER": f"{scheme}://127.0.0.1:{port}",
             "TOPIC": destination,
             "QOS": "1",
             "USERNAME": USER,
             "PASSWORD": PASSWORD,
         }
-        return {f"MINIO_NOTIFY_MQTT_{key}_{name}": value for key, value in values.items()}
+        return self._name_variables(name, values)

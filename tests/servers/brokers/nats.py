@@ -8,10 +8,15 @@ import json
 import socket
 from collections.abc import Callable, Iterator
 from typing import Any
-from urllib.parse import quote
 
-from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
-from tests.servers.process import Servers, find_program, free_port, stop
+from tests.servers.brokers.base import (
+    PASSWORD,
+    USER,
+    Broker,
+    Message,
+    format_address,
+)
+from tests.servers.process import Servers, find_program, free_port
 
 
 class Nats(Broker):
@@ -47,9 +52,6 @@ class Nats(Broker):
             lambda: self.servers.log(self.name).count("Server is ready") == self._starts,
         )
 
-    def stop(self) -> None:
-        stop(self.process)
-
     def create(self, destination: str, **limits: Any) -> None:
         stream = {"name": destination, "subjects": [destination], "storage": "file", **limits}
         with self._connect() as call:
@@ -68,12 +70,11 @@ class Nats(Broker):
         return list(messages)
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
-        scheme, login = "nats+tls" if tls else "nats", f"{USER}:{quote(password, safe='')}"
-        return f"{scheme}://{login}@127.0.0.1:{self.port}?subject={destination}"
+        address = format_address("nats+tls" if tls else "nats", self.port, password)
+        return f"{address}?subject={destination}"
 
     def minio_variables(self, name: str, destination: str, *, tls: bool = False) -> dict[str, str]:
         values = {
-            "ENABLE": "on",
             "ADDRESS": f"127.0.0.1:{self.port}",
             "SUBJECT": destination,
             "USERNAME": USER,
@@ -82,7 +83,7 @@ class Nats(Broker):
         }
         if tls:
             values |= {"TLS": "on", "CERT_AUTHORITY": self.servers.tls.ca}
-        return {f"MINIO_NOTIFY_NATS_{key}_{name}": value for key, value in values.items()}
+        return self._name_variables(name, values)
 
     @contextlib.contextmanager
     def _connect(self) -> Iterator[Callable[[str, Any], Any]]:

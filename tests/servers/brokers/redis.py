@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import json
 from typing import Any
-from urllib.parse import quote
 
-from tests.servers.brokers.base import PASSWORD, USER, Broker, Message
-from tests.servers.process import Servers, find_program, free_port, stop
+from tests.servers.brokers.base import (
+    PASSWORD,
+    USER,
+    Broker,
+    Message,
+    format_address,
+)
+from tests.servers.process import Servers, find_program, free_port
 
 
 class Redis(Broker):
@@ -42,9 +47,6 @@ class Redis(Broker):
         self.process = self.servers.start(self.name, command)
         self.servers.wait(self.name, self.process, lambda: "PONG" in self.run("PING", code=None))
 
-    def stop(self) -> None:
-        stop(self.process)
-
     def create(self, destination: str) -> None:
         """Does nothing, because Redis creates a list with its first item."""
 
@@ -55,20 +57,18 @@ class Redis(Broker):
 
     def url(self, destination: str, *, tls: bool = False, password: str = PASSWORD) -> str:
         scheme, port = ("rediss", self.tls_port) if tls else ("redis", self.port)
-        login = f"{USER}:{quote(password, safe='')}"
-        return f"{scheme}://{login}@127.0.0.1:{port}?key={destination}&format=access"
+        return f"{format_address(scheme, port, password)}?key={destination}&format=access"
 
     def minio_variables(self, name: str, destination: str, *, tls: bool = False) -> dict[str, str]:
         assert not tls, "MinIO cannot use TLS with Redis"
         values = {
-            "ENABLE": "on",
             "ADDRESS": f"127.0.0.1:{self.port}",
             "KEY": destination,
             "FORMAT": "access",
             "USER": USER,
             "PASSWORD": PASSWORD,
         }
-        return {f"MINIO_NOTIFY_REDIS_{key}_{name}": value for key, value in values.items()}
+        return self._name_variables(name, values)
 
     def cli(self, *words: Any) -> Any:
         """Runs one command with redis-cli, and returns its decoded reply."""
