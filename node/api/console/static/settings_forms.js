@@ -153,7 +153,7 @@ export const FORMS = {
   },
   events: {
     title: "Event notifications", about: "Notify a webhook or message broker when objects are created, removed, expired or tagged.",
-    operation: "BucketNotificationConfiguration", empties: true, what: "webhook",
+    operation: "BucketNotificationConfiguration", empties: true, what: "rule",
     fields: [
       { name: "queue", label: "Webhook or broker", required: true, hint: "A name from HOLDFAST_WEBHOOKS, or NAME:KIND from HOLDFAST_EVENT_BROKERS, such as uploads:kafka" },
       { name: "event", label: "Event types", options: EVENTS },
