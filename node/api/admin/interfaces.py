@@ -134,7 +134,6 @@ class BucketAdmin(Protocol):
         self, bucket: str, change: Callable[[dict[str, str]], None], *, deadline: float
     ) -> BucketInfo: ...
     async def require_feature_level(self, level: int, *, deadline: float) -> None: ...
-
     async def restore_bucket(
         self,
         bucket: str,

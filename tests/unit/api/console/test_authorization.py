@@ -155,6 +155,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "get_total_usage",
                 "get_usage",
                 "configure_bucket",
+                "require_feature_level",  # reads no bucket, object or user
                 "restore_bucket",
                 "remote_owners",
             },
