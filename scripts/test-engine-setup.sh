@@ -48,8 +48,12 @@ if ! cat pyproject.toml constraints.txt | cmp -s - "$engine/wheels-for"; then
   echo "test-setup: downloading the wheels that the Dockerfile installs"
   /usr/bin/python3 -m venv "$engine/pip" # the base's version of Python
   wheel=("$engine/pip/bin/pip" wheel --quiet --disable-pip-version-check --wheel-dir "$engine/python/wheels")
-  "${wheel[@]}" --constraint constraints.txt --requirement <(/usr/bin/python3 -c \
-    'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"]["dependencies"], sep="\n")' <pyproject.toml)
+  "${wheel[@]}" --constraint constraints.txt --requirement <(/usr/bin/python3 -c '
+import sys, tomllib
+project = tomllib.load(sys.stdin.buffer)["project"]
+extras = project["optional-dependencies"]
+brokers = extras["brokers"][0].removeprefix("holdfast[").removesuffix("]").split(",")
+print(*project["dependencies"], *(each for name in brokers for each in extras[name]), sep="\n")' <pyproject.toml)
   "${wheel[@]}" setuptools 'cyclonedx-bom==9.0.0'
   cat pyproject.toml constraints.txt >"$engine/wheels-for"
 fi

@@ -194,6 +194,16 @@ class Adapter:
 
         Python 3.11's `wait_for` can lose a cancellation.
         """
+        loop = asyncio.get_running_loop()
+        record = loop.get_exception_handler()
+
+        def record_unless_from_uvloop(_: Any, error: dict[str, Any]) -> None:
+            """uvloop sometimes logs this for a cancelled TLS handshake, also after a plain `open_connection`."""
+            is_closed = str(error.get("exception")).endswith("the handler is closed")
+            if not (is_closed and error["message"] == "Fatal error on SSL protocol"):
+                record(loop, error)
+
+        loop.set_exception_handler(record_unless_from_uvloop)
         iterations, was_running = 0, True
         while was_running:
             async with self.create(url, tls) as connection:
