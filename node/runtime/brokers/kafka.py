@@ -27,7 +27,7 @@ from node.runtime.brokers.sockets import reset
 
 logging.getLogger("aiokafka").setLevel(logging.CRITICAL + 1)  # the caller reports each failure
 
-# Connecting anew finds added partitions, and comes before load balancers drop an idle connection.
+# Reconnecting finds added partitions, and comes before load balancers drop an idle connection.
 _REFRESH_S = 180.0
 _TOPIC_DELAYS_S = (0.0, 0.1, 0.3, 0.6)  # a broker that creates topics on demand needs a moment
 _ALL_REPLICAS = -1

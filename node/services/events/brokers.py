@@ -61,9 +61,8 @@ class Broker:
             self._task = self._spawn(self._run_session(session, self._task))
         session.was_used = True
         try:
-            async with asyncio.timeout(
-                CONNECT_S + CLOSE_S
-            ):  # in case a library ignores cancellation
+            # The session has its own timeout, but a library may ignore its cancellation.
+            async with asyncio.timeout(CONNECT_S + CLOSE_S):
                 await session.has_opened_or_failed.wait()
             if session.connection is not None and not session.has_ended.is_set():
                 async with asyncio.timeout(PUBLISH_S):
@@ -102,7 +101,7 @@ class Broker:
         finally:
             session.end("lost its connection")
             if session.connection is not None:
-                with suppress(Exception):
+                with suppress(Exception):  # the deliveries have reported the first failure
                     async with asyncio.timeout(CLOSE_S):
                         await session.connection.close()
 
