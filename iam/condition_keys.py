@@ -30,7 +30,7 @@ _KEYS = {
     KeySource.DECISION: """
         aws:username aws:userid aws:PrincipalArn aws:PrincipalType aws:PrincipalAccount aws:PrincipalIsAWSService
         aws:ResourceAccount aws:TokenIssueTime aws:MultiFactorAuthPresent aws:MultiFactorAuthAge aws:ViaAWSService
-        aws:FederatedProvider aws:PrincipalTag/
+        aws:FederatedProvider aws:PrincipalTag/ ldap:user ldap:username ldap:groups
     """,
     KeySource.FACES: """
         aws:CurrentTime aws:EpochTime aws:SourceIp aws:SecureTransport aws:UserAgent aws:Referer aws:RequestedRegion

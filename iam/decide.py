@@ -9,7 +9,8 @@
     an access key's own policy                 must always allow too
     the policy of a session without a role     likewise, even for root
 
-A signed-in person has the policies of their `SignIn`, and those of the user who holds their keys (``own_keys``).
+A signed-in person has the policies of their `SignIn`, and those of the user who holds their keys (``own_keys``). An
+LDAP user also has those of their DN and of their groups' DNs (``ldap_mappings``).
 
 Temporary credentials from GetSessionToken need MFA for IAM actions, even root's, because they could otherwise
 create keys that outlive them.
@@ -42,6 +43,7 @@ from .evaluate import (
     load_policy,
 )
 from .ids import load_trust_policy
+from .ldap_users import GROUPS_KEY, get_dn, list_mappings
 from .minio.requests import REQUEST_DETAILS
 from .model import (
     ANONYMOUS,
@@ -60,7 +62,7 @@ from .model import (
 from .own_keys import SELF_SERVICE_POLICY, may_manage_own_keys
 from .patterns import ContextValue
 from .public import ANONYMOUS_ACCOUNT
-from .session import Session, SignIn
+from .session import LDAP, Session, SignIn
 from .sized_cache import NameCache
 
 OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
@@ -83,6 +85,9 @@ _PRINCIPAL_KEYS = frozenset(
         "aws:multifactorauthage",
         "aws:principalisawsservice",
         "aws:viaawsservice",
+        "ldap:user",
+        "ldap:username",
+        "ldap:groups",
     }
 )
 
@@ -375,16 +380,24 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
 def _collect_sign_in_policies(
     identities: Directory, principal: Principal, sign_in: SignIn, keys: dict[str, ContextValue]
 ) -> PrincipalPolicies | None:
+    is_ldap = sign_in.provider == LDAP
+    mappings = list_mappings(identities, sign_in) if is_ldap else []
+    names = chain(sign_in.policies, *(mapping.policies for mapping in mappings))
     named = (
         identities.policy_index.get(name) or principal.default_policies.get(name)
-        for name in sign_in.policies
+        for name in dict.fromkeys(names)
     )
-    policies = tuple(load_policy(policy.document) for policy in named if policy is not None)
+    documents = [policy.document for policy in named if policy is not None]
+    documents += (policy.document for mapping in mappings for policy in mapping.inline)
     if may_manage_own_keys(principal):
-        policies += (load_policy(SELF_SERVICE_POLICY),)
-    keys |= {**sign_in.claims, "aws:username": sign_in.user, "aws:userid": sign_in.user}
-    if groups := sign_in.claims.get("jwt:groups"):
-        keys["aws:groups"] = groups  # as at MinIO
+        documents.append(SELF_SERVICE_POLICY.replace("${aws:username}", sign_in.user))
+    policies = tuple(map(load_policy, documents))
+    # These keys have the values that MinIO gives them.
+    username = get_dn(sign_in) if is_ldap else sign_in.user
+    keys |= {name: value for name, value in sign_in.claims.items() if value != ()}
+    keys |= {"aws:username": username, "aws:userid": username}
+    if groups := sign_in.claims.get(GROUPS_KEY if is_ldap else "jwt:groups"):
+        keys["aws:groups"] = groups
     holder = identities.user_index.get(sign_in.user)
     if holder is None:
         return PrincipalPolicies(policies, keys)

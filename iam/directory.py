@@ -44,7 +44,7 @@ from .model import (
 )
 from .row_documents import write_document
 from .row_map import run_steps
-from .rows import MEMBERS_OF
+from .rows import LDAP_MAPPINGS, MEMBERS_OF
 from .strict_validation import parse_submitted_policy
 
 MAX_USERS = 100_000
@@ -205,7 +205,8 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
     check_path(path)
     if directory.group_index.list_spellings(name):
         raise GroupExists(name)
-    check_limit("group", name, len(directory.group_index), MAX_GROUPS)
+    groups = len(directory.group_index) - directory.count(LDAP_MAPPINGS)
+    check_limit("group", name, groups, MAX_GROUPS)
     group = Group(name=name, created_s=now_s, path=path)
     return directory.with_changes(group)
 
@@ -214,6 +215,7 @@ def change_group(directory: Directory, name: str, *, new: str, path: str) -> Dir
     group = get_group(directory, name)
     check_path(path)
     if new != name:  # an imported group may keep its name
+        _refuse_ldap_mapping(group, "cannot be renamed")
         check_name(OTHER_NAME, "group", new)
         if {*directory.group_index.list_spellings(new)} - {name}:
             raise GroupExists(new)
@@ -241,6 +243,7 @@ def add_member(directory: Directory, group_name: str, user_name: str) -> Directo
         raise NoSuchGroup(group_name)
     if directory.is_member(group_name, user_name):
         return directory
+    _refuse_ldap_mapping(directory.groups_without_members[group_name], "cannot have members")
     check_limit("member", group_name, directory.count(MEMBERS_OF, group_name), MAX_MEMBERS)
     return directory.with_changes(join=[(group_name, user_name)])
 
@@ -349,6 +352,12 @@ def update_holder(directory: Directory, holder: Holder, **fields: object) -> Dir
         leave=[(holder.name, user) for user in old - new],
         join=[(holder.name, user) for user in new - old],
     )
+
+
+def _refuse_ldap_mapping(group: Group, reason: str) -> None:
+    if group.ldap_dn:
+        message = f"the group {group.name} holds the policies of {group.ldap_dn}, and {reason}"
+        raise InvalidName("group", group.name, message)
 
 
 def _get_user_and_key(directory: Directory, access_key_id: str) -> tuple[User, AccessKey]:

@@ -70,7 +70,7 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     tags: Tags = ()
     boundary: str = ""  # the name of the permissions boundary policy
     made_as: str = ""  # the owner name, if it differs from `name`
-    sign_ins: tuple[SignIn, ...] = ()  # the newest through each OpenID provider
+    sign_ins: tuple[SignIn, ...] = ()  # the newest through each identity provider
 
     def find_sign_in(self, provider: str) -> SignIn | None:
         """A renamed user has none, because no further sign-in would find it to restrict its keys."""
@@ -92,6 +92,9 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     path: str = "/"
     inline: tuple[InlinePolicy, ...] = ()
     made_as: str = ""
+    ldap_dn: str = (
+        ""  # set if it holds the policies of an LDAP user or group; see `iam.ldap_mappings`
+    )
 
     @property
     def stable_name(self) -> str:

@@ -51,7 +51,7 @@ from .model import (
 )
 from .policies import MAX_IMPORTED_ATTACHED, MAX_POLICIES, check_policy_name
 from .row_map import Steps, run_steps
-from .rows import Entity
+from .rows import LDAP_MAPPINGS, Entity
 from .tables import Overlay
 
 # MinIO's built-in policies, which are imported only if they are attached.
@@ -534,7 +534,8 @@ class _ImportPlanner:
                 return
             if not self._passes_check(what, lambda: check_name(IMPORTED_NAME, "group", name)):
                 return
-            check_limit("group", name, len(self._groups), MAX_GROUPS)
+            groups = len(self._groups) - self._before.count(LDAP_MAPPINGS)
+            check_limit("group", name, groups, MAX_GROUPS)
             existing = Group(name=name, created_s=self._now_s)
             self._add_step(f"group {name}", "CreateGroup", GroupName=name)
         if not existing.policies:

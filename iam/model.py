@@ -423,7 +423,8 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             key_policy=key.policy,
         )
         if key.provider:
-            if account != ACCOUNT_ID or (sign_in := user.find_sign_in(key.provider)) is None:
+            sign_in = user.find_sign_in(key.provider)
+            if account != ACCOUNT_ID or sign_in is None or sign_in.is_revoked:
                 return None
             principal = build_signed_in_principal(sign_in, key.policy)
         return Credential(

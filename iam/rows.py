@@ -95,6 +95,7 @@ class Index(StrEnum):
 # Counters. The number of entities of a kind has the name of its table.
 POLICY_VERSIONS = "versions"
 ASSIGNED_DEVICES = "assigned"
+LDAP_MAPPINGS = "ldap"  # the groups that have an `ldap_dn`
 MEMBERS_OF = "members"  # followed by the group; ATTACHED and BOUNDARY are followed by the policy
 
 
@@ -273,6 +274,8 @@ def _iter_counters(entity: Entity) -> Iterator[str]:
     if isinstance(entity, User | Group | Role):
         for policy, usage in _list_policy_usage(entity).items():
             yield from (join(each, policy) for each in usage)
+        if isinstance(entity, Group) and entity.ldap_dn:
+            yield LDAP_MAPPINGS
     elif isinstance(entity, Policy):
         yield from [POLICY_VERSIONS] * (1 + len(entity.others))
     elif isinstance(entity, MfaDevice) and entity.user:

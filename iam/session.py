@@ -17,11 +17,12 @@ from .errors import SealBroken
 from .secrets import open_sealed, seal
 
 MAX_TOKEN_BYTES = 12 * 1024  # in a header of a request, or twice as long in a presigned URL
+LDAP = "ldap"  # the `provider` of all LDAP users
 _AAD = b"holdfast session token 1"
 
 
-class SignIn(msgspec.Struct, frozen=True, kw_only=True):
-    """What an OpenID provider has confirmed about a person who gets policies without a role."""
+class SignIn(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What an OpenID provider or the LDAP server has confirmed about a person who gets policies without a role."""
 
     provider: str  # the id of its configuration
     user: str  # derived from the issuer and the subject
@@ -30,7 +31,9 @@ class SignIn(msgspec.Struct, frozen=True, kw_only=True):
     claims: Mapping[str, str | tuple[str, ...]]  # as condition keys
     issued_s: float  # of the token, by the provider's clock; 0 if the token does not say
     expires_s: float  # likewise
-    verified_s: float  # when the token was presented
+    verified_s: float  # when the token was presented, or the LDAP server responded
+    is_revoked: bool = False  # the LDAP server has removed or disabled the person
+    revocations: int = 0  # how often it has; a session ends when this changes
 
     def is_older_than(self, other: SignIn) -> bool:
         """Compares the tokens, because an old one can be presented again at any time before it expires."""

@@ -3,7 +3,7 @@
 A directory is written in the oldest format that can represent it, so older nodes keep working during an upgrade.
 They reject newer formats, because ignoring a field could turn a deny into an allow or lose a key. Format 2 adds
 roles, accounts, inline policies, master keys and more; format 3 access keys with an expiry or their own policy;
-format 4 policies in MinIO's dialect; and format 5 OpenID users and tags of providers.
+format 4 policies in MinIO's dialect; format 5 OpenID users and tags of providers; and format 6 LDAP users and mappings.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from .model import Directory, Group, Holder, MfaDevice, Policy, Provider, Role, 
 from .row_documents import write_document
 from .row_map import RowMap, Steps, run_steps
 from .rows import ATTACHED, BOUNDARY, Entity, EntityChange, iter_entity_changes
+from .session import LDAP
 
-FORMAT = 5
-_READ = (1, 2, 3, 4, FORMAT)
+FORMAT = 6
+_READ = (1, 2, 3, 4, 5, FORMAT)
 _SINCE_2 = {  # fields that format 1 lacks
     "User": ("path", "inline", "tags", "boundary", "made_as"),
     "Group": ("path", "inline", "made_as"),
@@ -59,6 +60,8 @@ def _list_holders(document: DirectoryDocument) -> tuple[Holder, ...]:
 
 
 def _find_format(directory: DirectoryDocument) -> int:
+    if any(map(needs_format_6, _list_holders(directory))):
+        return 6
     for each in _list_account_documents(directory):
         if any(map(needs_format_5, each.users)) or any(map(needs_format_5, each.providers)):
             return 5
@@ -77,6 +80,12 @@ def _find_format(directory: DirectoryDocument) -> int:
         for field in _SINCE_2[type(item).__name__]
     )
     return 2 if new else 1
+
+
+def needs_format_6(entity: Entity | None) -> bool:
+    if isinstance(entity, User):
+        return any(each.provider == LDAP for each in entity.sign_ins)
+    return isinstance(entity, Group) and bool(entity.ldap_dn)
 
 
 def needs_format_5(entity: Entity | None) -> bool:

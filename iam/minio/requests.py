@@ -196,6 +196,8 @@ class MinioContext(Context):
 
     def get(self, key: str) -> tuple[str, ...]:
         request, inner = self._request, self._inner
+        if key == "ldap:username" and (name := inner.get(key)):
+            return name
         if key in _USER_NAME:
             return inner.get("aws:username") or ("",)
         if key in _EMPTY_WHEN_MISSING:

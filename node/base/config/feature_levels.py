@@ -37,4 +37,5 @@ CHANGE_EVENTS = 8  # notification rules that name tag changes or lifecycle expir
 PIECE_CHECKSUMS = 8  # shard format 2: format.json version 5
 EVENT_PAGES = 8  # notifications that wait outside the outboxes
 BROKERS = 8  # notification rules that name a message broker
+LDAP_USERS = 8  # LDAP users and mappings: format 6 of the stored directory
 NEWEST = 8

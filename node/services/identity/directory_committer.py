@@ -12,9 +12,9 @@ from iam.errors import NodesTooOld
 from iam.ids import assign_owner_names_in_steps
 from iam.model import Directory
 from iam.rows import iter_entity_changes
-from iam.stored import needs_format_5, oldest_sufficient_format
+from iam.stored import needs_format_5, needs_format_6, oldest_sufficient_format
 from node.base import limits
-from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES, SIGN_ON
+from node.base.config.feature_levels import IDENTITIES, KEYS, LDAP_USERS, MINIO_POLICIES, SIGN_ON
 from node.base.errors import Unavailable
 from node.runtime.interfaces import Clock
 from node.services.documents.store import (
@@ -85,11 +85,7 @@ class DirectoryCommitter:
                     directory = await run_in_steps(
                         assign_owner_names_in_steps(base.directory, directory)
                     )
-                if self._nodes_below_level(SIGN_ON) and any(
-                    needs_format_5(change.new) and not needs_format_5(change.old)
-                    for change in iter_entity_changes(base.directory.rows, directory.rows)
-                ):
-                    self.require_feature_level(SIGN_ON)
+                self._check_entities_supported(base.directory, directory)
                 if base.head is None and new_log is None:
                     self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
@@ -116,13 +112,22 @@ class DirectoryCommitter:
                 self._log.warning("policy has warnings", policy=policy, doubts=warnings)
         return snapshot, True
 
+    def _check_entities_supported(self, old: Directory, new: Directory) -> None:
+        """Rejects new entities with fields that some nodes would drop."""
+        for level, needs_level in ((LDAP_USERS, needs_format_6), (SIGN_ON, needs_format_5)):
+            if self._nodes_below_level(level) and any(
+                needs_level(change.new) and not needs_level(change.old)
+                for change in iter_entity_changes(old.rows, new.rows)
+            ):
+                self.require_feature_level(level)
+
     def _check_format_supported(self, old: Directory, new: Directory) -> None:
         """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
         if not self._nodes_below_level(MINIO_POLICIES):
             return
         if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
             self.require_feature_level(
-                {2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES, 5: SIGN_ON}[needed]
+                {2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES, 5: SIGN_ON, 6: LDAP_USERS}[needed]
             )
 
     def require_feature_level(self, level: int) -> None:
