@@ -103,8 +103,17 @@ broker_packages=(
 has_brokers=no
 grep -qsxF "${broker_packages[*]}" "$brokers/installed-for" && has_brokers=yes
 
+ldap=var/tools/debian-ldap
+ldap_packages=(
+  slapd ldap-utils
+  libcom-err2 libgssapi-krb5-2 libk5crypto3 libkeyutils1 libkrb5-3 libkrb5support0 libldap-2.5-0 libltdl7 libnsl2
+  libsasl2-2 libtirpc3 libwrap0
+)
+has_ldap=no
+grep -qsxF "${ldap_packages[*]}" "$ldap/installed-for" && has_ldap=yes
+
 export DEBIAN_FRONTEND=noninteractive
-if [ ${#missing[@]} -eq 0 ] && [ "$unpacked" = yes ] && [ "$has_brokers" = yes ]; then
+if [ ${#missing[@]} -eq 0 ] && [ "$unpacked" = yes ] && [ "$has_brokers" = yes ] && [ "$has_ldap" = yes ]; then
   : # nothing needs the package lists
 elif [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
   apt-get update -qq || echo "test-setup: apt-get update failed; using the existing package lists"
@@ -128,6 +137,18 @@ unpack() { # DESTINATION PACKAGE...
   for package in "$work"/*.deb; do dpkg-deb -x "$package" "$1" || return; done
 }
 
+wrap() { # FOLDER PROGRAM...: writes scripts that run unpacked programs with the libraries beside them
+  for program in "${@:2}"; do
+    wrapper="var/tools/bin/${program#*/}"
+    cat >"$wrapper" <<WRAPPER
+#!/bin/sh
+root="\$(dirname "\$0")/../${1##*/}"
+LD_LIBRARY_PATH="\$(printf %s: "\$root"/usr/lib/*-linux-*)\$(echo "\$root"/lib/*-linux-*)" exec "\$root/usr/$program" "\$@"
+WRAPPER
+    chmod 755 "$wrapper"
+  done
+}
+
 if [ "$unpacked" = no ]; then
   echo "test-setup: unpacking nginx, Prometheus and rsyslog from Debian's packages"
   if unpack var/tools/debian nginx prometheus rsyslog libestr0 libfastjson4; then
@@ -148,18 +169,20 @@ if [ "$has_brokers" = no ]; then
   echo "test-setup: unpacking Mosquitto, NATS and Redis from Debian's packages"
   if unpack "$brokers" "${broker_packages[@]}"; then
     ln -sf redis-check-rdb "$brokers/usr/bin/redis-server" # one program, which acts according to its name
-    for program in sbin/{mosquitto,nats-server} bin/{mosquitto_passwd,mosquitto_pub,mosquitto_sub,redis-cli,redis-server}; do
-      wrapper="var/tools/bin/${program#*/}"
-      cat >"$wrapper" <<WRAPPER
-#!/bin/sh
-root="\$(dirname "\$0")/../${brokers##*/}"
-LD_LIBRARY_PATH="\$(printf %s: "\$root"/usr/lib/*-linux-*)\$(echo "\$root"/lib/*-linux-*)" exec "\$root/usr/$program" "\$@"
-WRAPPER
-      chmod 755 "$wrapper"
-    done
+    wrap "$brokers" sbin/{mosquitto,nats-server} bin/{mosquitto_passwd,mosquitto_pub,mosquitto_sub,redis-cli,redis-server}
     echo "${broker_packages[*]}" >"$brokers/installed-for"
   else
     unavailable "apt-get could not download Mosquitto, NATS and Redis"
+  fi
+fi
+
+if [ "$has_ldap" = no ]; then
+  echo "test-setup: unpacking OpenLDAP from Debian's packages"
+  if unpack "$ldap" "${ldap_packages[@]}"; then
+    wrap "$ldap" sbin/slapd bin/{ldapmodify,ldapsearch,ldapwhoami}
+    echo "${ldap_packages[*]}" >"$ldap/installed-for"
+  else
+    unavailable "apt-get could not download OpenLDAP"
   fi
 fi
 
