@@ -19,6 +19,7 @@ from node.api.s3.app import create_app
 from node.app.status.problems import merge
 from node.app.status.standby import describe_standby
 from node.base import limits
+from node.base.config.ldap import LdapConfig
 from node.base.errors import CodedError
 from node.base.model.standby import StandbyStatus
 from node.runtime.guard.guard import Guard
@@ -479,6 +480,9 @@ class FakeSettings:
     s3_url: str | None = None
     console_base_path: str = ""
     openid_max_age_s: float = 86_400.0
+    ldap: LdapConfig | None = None
+    ldap_check_interval_s: float = 300.0
+    ldap_max_age_s: float = 259_200.0
     s3_listen: tuple[str, int] = ("0.0.0.0", 9000)
     region: str = REGION
     website_domain: str | None = None

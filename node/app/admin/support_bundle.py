@@ -19,6 +19,7 @@ from urllib.parse import quote, urlsplit
 import msgspec
 
 from node.app.status.interfaces import NodeStatusSource
+from node.base.config.ldap import LdapConfig
 from node.base.config.openid_providers import SignOnProvider
 from node.base.config.options import Secret
 from node.base.config.settings import Settings
@@ -101,6 +102,8 @@ def _find_secrets(value: Any) -> Iterator[str]:
             yield from (p for p in (parts.password, behind) if p and len(p) >= _SHORTEST)
     elif isinstance(value, SignOnProvider) and value.client_secret:
         yield value.client_secret
+    elif isinstance(value, LdapConfig) and value.lookup_password:
+        yield value.lookup_password
     elif isinstance(value, dict):
         yield from _find_secrets(list(value.values()))
     elif isinstance(value, list | tuple):

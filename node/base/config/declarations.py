@@ -17,6 +17,7 @@ from node.base.config.console_url import parse_console_url
 from node.base.config.data_ports import DataPorts, parse_data_ports
 from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
 from node.base.config.feature_levels import NEWEST
+from node.base.config.ldap import LdapConfig, parse_ldap
 from node.base.config.openid_providers import SignOnProvider, parse_sign_on_providers
 from node.base.config.options import (
     PREFIX,
@@ -447,6 +448,26 @@ class DeclaredSettings:
         name="openid_max_age",
         default="30d",
         help="how long sessions and access keys of those users work after a login, or off",
+    )
+    ldap: LdapConfig | None = setting(
+        parse_ldap,
+        Scope.INHERITED,
+        secret=True,
+        help="the LDAP or Active Directory server whose users may log in, as JSON",
+    )
+    ldap_check_interval_s: float = setting(
+        parsers.parse_interval,
+        Scope.INHERITED,
+        name="ldap_check_interval",
+        default="5m",
+        help="how often that server is asked whether its users still exist, and for their groups",
+    )
+    ldap_max_age_s: float = setting(
+        parsers.parse_delay,
+        Scope.INHERITED,
+        name="ldap_max_age",
+        default="3d",
+        help="how long sessions and access keys of an LDAP user work after the server last confirmed the user, or off",
     )
     trusted_proxies: tuple[str, ...] = setting(
         parsers.parse_trusted_proxies,

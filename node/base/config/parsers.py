@@ -116,6 +116,13 @@ def parse_delay(text: str) -> float:
     return float(match[1]) * {"s": 1, "m": 60, "h": 3600, "d": 86_400}[match[2]]
 
 
+def parse_interval(text: str) -> float:
+    with suppress(ValueError):
+        if math.isfinite(seconds := parse_delay(text)):
+            return seconds
+    raise ValueError(f"{text!r} is not an interval; write 90s, 30m, 12h or 7d")
+
+
 def parse_lifecycle_day_seconds(text: str) -> float:
     if not re.fullmatch(r"\d{1,6}", text) or not 0 < int(text) <= 86_400:
         raise ValueError(f"{text!r} is not a day length; use 1 to 86400 seconds")

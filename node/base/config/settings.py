@@ -180,6 +180,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     _disable_data_ports_for_grpc(resolved, parsed)
     _check_port_conflicts(parsed, problems)
     _check_login_names(parsed, problems)
+    _check_ldap_max_age(parsed, problems)
     admitting_nodes = _list_admitting_nodes(volumes or (), node, parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
@@ -403,6 +404,17 @@ def _check_login_names(parsed: dict[str, Any], problems: list[str]) -> None:
                 f"HOLDFAST_OPENID_LOGINS: entry {number} has a name that HOLDFAST_OPENID_PROVIDERS has too: "
                 "rename one of them"
             )
+
+
+def _check_ldap_max_age(parsed: dict[str, Any], problems: list[str]) -> None:
+    interval_s, max_age_s = (
+        parsed[name] or BY_NAME[name].empty for name in ("ldap_check_interval", "ldap_max_age")
+    )
+    if max_age_s < 2 * interval_s:
+        problems.append(
+            "HOLDFAST_LDAP_MAX_AGE is less than twice HOLDFAST_LDAP_CHECK_INTERVAL, so users would lose access "
+            f"between two checks: set it to {2 * interval_s:.0f}s or more, or shorten the interval"
+        )
 
 
 def _check_port_conflicts(parsed: dict[str, Any], problems: list[str]) -> None:

@@ -27,6 +27,7 @@ _EFFECTS = {
     "HOLDFAST_EVENT_BROKERS": "events would not arrive there",
     "HOLDFAST_OPENID_PROVIDERS": "its users could not log in or use their access keys",
     "HOLDFAST_OPENID_LOGINS": "its users could not log in to the console",
+    "HOLDFAST_LDAP": "its users could not log in or use their access keys",
     "HOLDFAST_DOMAIN": "requests to BUCKET.DOMAIN would fail",
     "HOLDFAST_WEBSITE_DOMAIN": "websites would not be served",
 }
@@ -53,6 +54,9 @@ def describe_store(settings: Settings, secret: bytes) -> StoreFacts:
         name: digest(each.id, each.claim, each.role_policies)
         for name, each in settings.openid_providers.items()
     }
+    if ldap := settings.ldap:  # a site may have its own replicas and lookup account
+        searches = digest(ldap.user_bases, ldap.user_filter, ldap.group_bases, ldap.group_filter)
+        entries["HOLDFAST_LDAP"] = {"bases and filters": searches}
     return StoreFacts(
         root=digest(settings.root_user, settings.root_password.value),
         region=settings.region,

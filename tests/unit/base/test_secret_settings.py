@@ -35,6 +35,7 @@ FORMS = (
     "§=https://§:§@§/§?role=§&scope=§",
     '{"§": {"config_url": "https://§:§@§", "client_id": "§", "client_secret": "§"}}',
     '{"§": {"§": "§"}}',
+    '{"servers": ["ldap://§:§@§"], "lookup_dn": "§", "lookup_password": "§", "user_bases": ["§"], "user_filter": "§"}',
 )
 NOISE = ("", *"§ =:@/?#&,;%[]{}\"'\\\nä℀")
 VALID = {

@@ -14,6 +14,13 @@ def test_secrets_in_a_message_are_redacted():
         "client_id": "c",
         "client_secret": "private-client",
     }
+    ldap = {
+        "servers": ["ldaps://ldap.invalid"],
+        "lookup_dn": "cn=lookup",
+        "lookup_password": "private-lookup",
+        "user_bases": ["ou=people"],
+        "user_filter": "(uid=%s)",
+    }
     variables = {
         "HOLDFAST_VOLUMES": "/data",
         "HOLDFAST_ROOT_USER": "owner",
@@ -21,8 +28,11 @@ def test_secrets_in_a_message_are_redacted():
         "HOLDFAST_WEBHOOKS": "hook=https://hook.invalid/private-path",
         "HOLDFAST_EVENT_BROKERS": "a=redis://:private%2Fbroker@host.invalid?key=k",
         "HOLDFAST_OPENID_PROVIDERS": json.dumps({"company": provider}),
+        "HOLDFAST_LDAP": json.dumps(ldap),
     }
-    reason = "leaked private-client, private-password, private/broker and private-path"
+    reason = (
+        "leaked private-client, private-lookup, private-password, private/broker and private-path"
+    )
     snapshot = ClusterSnapshot(
         me="a", nodes=("a",), alive=frozenset("a"), sets=(), not_ready_reason=reason
     )
