@@ -107,7 +107,7 @@ _ACTIONS = {
     AssumeRole AssumeRoleWithSAML AssumeRoleWithWebIdentity AssumeRoot DecodeAuthorizationMessage
     GetAccessKeyInfo GetCallerIdentity GetCertificate GetDelegatedAccessToken GetFederationToken
     GetScopedCredentials GetSessionToken GetTrustBundles GetWebIdentityToken IssueWorkloadIdentityContext
-    SetContext SetSourceIdentity TagSession
+    SetContext SetSourceIdentity TagSession AssumeRoleWithLDAPIdentity
     """,
     "admin": """
     AcceptDrive AddDrive AddPool AttachPolicy AuditPolicies ConfirmClock

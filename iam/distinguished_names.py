@@ -6,6 +6,7 @@ import re
 import unicodedata
 
 from .errors import InvalidName
+from .sized_cache import sized_cache
 
 MAX_DN_CHARS = 2048
 _ATTRIBUTE = re.compile(
@@ -15,6 +16,11 @@ _UNIT = re.compile(rb"\\[0-9A-Fa-f]{2}|\\.|.", re.DOTALL)
 _SPECIAL = re.compile(r'[",+;<>\\]|\A[ #]| \Z')
 
 
+def _estimate_bytes(text: str) -> int:
+    return 200 + 4 * len(text)
+
+
+@sized_cache(8192, _estimate_bytes)  # many users have the same groups
 def normalize_dn(text: str) -> str:
     """Returns one spelling, with the attribute names in lower case. Raises InvalidName."""
     names: list[str] = []

@@ -53,6 +53,16 @@ def build_sign_in(user: LdapUser, now_s: float) -> SignIn:
     )
 
 
+def strip_for_session(record: SignIn) -> SignIn:
+    """A session needs only to find its record, and hundreds of groups would not fit into its token."""
+    return replace(record, claims={})
+
+
+def find_record(directory: Directory, holder_name: str) -> SignIn | None:
+    holder = directory.user_index.get(holder_name)
+    return None if holder is None else holder.find_sign_in(LDAP)
+
+
 def get_dn(sign_in: SignIn) -> str:
     return str(sign_in.claims[DN_KEY])
 
@@ -80,6 +90,13 @@ def find_holder(directory: Directory, user: LdapUser) -> User | None:
     return found if found is not None and found.find_sign_in(LDAP) else None
 
 
+def is_current(record: SignIn, new: SignIn, max_age_s: float) -> bool:
+    """Returns whether a stored record says the same as `new`, and is younger than `max_age_s`."""
+    age_s = abs(new.verified_s - record.verified_s)  # the last writer's clock may be ahead
+    is_same = record.user == new.user and record.has_same_rights(new)
+    return is_same and not record.is_revoked and age_s < max_age_s
+
+
 def confirm_user(
     directory: Directory, user: LdapUser, now_s: float, resolution_s: float
 ) -> Directory:
@@ -93,16 +110,14 @@ def confirm_user(
         directory = ops.add_user(directory, new.user, now_s=now_s)
     elif holder.name != new.user:
         directory = ops.rename_user(directory, holder.name, new.user)
-    elif old is not None and not old.is_revoked and old.has_same_rights(new):
-        if abs(now_s - old.verified_s) < resolution_s:  # the last writer's clock may be ahead
-            return directory
+    elif old is not None and is_current(old, new, resolution_s):
+        return directory
     return _store(directory, replace(new, revocations=old.revocations if old else 0))
 
 
 def revoke_user(directory: Directory, holder_name: str, now_s: float) -> Directory:
     """Ends the user's sessions, and stops their keys until the next `confirm_user`."""
-    holder = directory.user_index.get(holder_name)
-    old = None if holder is None else holder.find_sign_in(LDAP)
+    old = find_record(directory, holder_name)
     if old is None or old.is_revoked:
         return directory
     revoked = replace(old, is_revoked=True, revocations=old.revocations + 1, verified_s=now_s)

@@ -29,7 +29,8 @@ from .requests import NEVER, MinioContext, Permission, Request
 # To match a plain pattern and compare it with the folder, in addition to the resource's length.
 _MISS_STEPS = 2 * estimate_matching_steps("", 0, 0, False)
 _KMS_ARN = "arn:minio:kms:::"
-_SIGN_IN = "sts:assumerolewithwebidentity"  # MinIO ignores its resources
+# MinIO ignores the resources of a login.
+_SIGN_INS = ("sts:assumerolewithwebidentity", "sts:assumerolewithldapidentity")
 VARIABLE = re.compile(r"\$\{([^}]*)\}")
 _VARIABLES = re.compile(
     r"aws:(username|userid|principaltype|groups|Referer|SourceIp|UserAgent|SecureTransport|CurrentTime|EpochTime)"
@@ -138,7 +139,7 @@ class MinioStatement:
             # NotAction covers administration at MinIO. Only a Deny does so here.
             excepted = named or self._native(action)
             return None if self._allow or excepted else permission.resource
-        if named or (action == _SIGN_IN and self._native(action)):
+        if named or (action in _SIGN_INS and self._native(action)):
             return ""
         return resource if self._native(action) else None
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import takewhile
 
 from node.api.s3.authorization.principal_ids import PrincipalIdBackfill
+from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.job_runner import PeriodicJob
 from node.app.maintenance import Maintenance
@@ -18,10 +20,12 @@ from node.base.limits import DRIVE_STATE_CHECK_S
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
+from node.services.identity.ldap_check import LdapCheck
 from node.services.replication.reports import store_delivery_failures
 
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
+_LDAP_CONNECTED = "ldap"  # a heartbeat value
 SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if every query hangs
 
 JobRun = Callable[[], Awaitable[object]]
@@ -247,8 +251,46 @@ def build_main_process_jobs(
             "waiting-operations", maintenance.waiting.run_once, maintenance.waiting.is_due
         ),
         PeriodicJob("principal-ids", backfill.run_once, on_primary(once_serving(backfill.is_due))),
+        *_build_ldap_jobs(engine, core, once_serving(), on_primary()),
         *_build_per_process_jobs(engine),
     )
+
+
+def _build_ldap_jobs(
+    engine: NodeEngine,
+    core: ProcessCore,
+    is_serving: Callable[[], bool],
+    is_primary: Callable[[], bool],
+) -> tuple[PeriodicJob, ...]:
+    if engine.identity.ldap is None:
+        return ()
+    is_connected = False
+
+    def publish_connected(value: bool) -> None:
+        nonlocal is_connected
+        is_connected = value
+        core.membership.set_heartbeat_value(_LDAP_CONNECTED, int(value))
+
+    def is_responsible() -> bool:
+        """The leader may lack the setting, or be unable to reach the server."""
+        cluster, membership = engine.cluster, core.membership
+        earlier = {*takewhile(lambda node: node != cluster.me, cluster.nodes)}
+        peers = earlier.intersection(membership.online_peers())
+        is_first = not any(membership.peer_heartbeat_value(p, _LDAP_CONNECTED) for p in peers)
+        return is_connected and is_first and is_primary()
+
+    check = LdapCheck(
+        engine.identity.ldap,
+        engine.identity.replica,
+        core.clock,
+        core.settings.ldap_check_interval_s,
+        publish_connected,
+        is_responsible,
+    )
+    job = PeriodicJob(
+        "ldap-check", lambda _: check.run_once(), is_serving, idle_tick_s=DRIVE_STATE_CHECK_S
+    )
+    return (job,)
 
 
 def build_worker_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:

@@ -20,7 +20,7 @@ from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
 from node.api.admin import session
-from node.api.admin.errors import LoginRefused, NotLoggedIn, TooManyAttempts
+from node.api.admin.errors import LoginRefused, NotLoggedIn
 from node.api.admin.gated_changes import admit_change, needs_primary
 from node.api.admin.models import LoginRequest
 from node.api.admin.services import TRANSFER, RouteServices, get_request_deadline
@@ -32,6 +32,8 @@ from node.runtime.guard.policy import ADMIN
 from node.runtime.guard.shares import SharedLimit
 from node.runtime.observe import audit
 from node.services.identity.callers import AuthenticatedRequest, Caller, Credential
+from node.services.identity.ldap_service import WrongLdapPassword
+from node.services.identity.login_throttle import TooManyAttempts
 
 _SAFE_METHODS = frozenset({"GET", "HEAD"})
 _HOST = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:\d+)?")
@@ -71,21 +73,40 @@ class AccessControl:
         wait_s = services.throttle.take_token_or_get_delay(source, now)
         if wait_s:
             raise TooManyAttempts(wait_s)
-        identity = services.identity
         try:
-            caller = await identity.log_in(
+            caller = await services.identity.log_in(
                 given.access_key, given.secret_key, deadline=self._get_identity_deadline(request)
             )
-        except AuthError:
-            services.log.warning("console login failed", source=source)
-            raise LoginRefused from None
-        except HoldfastError:  # the credentials were not checked
-            services.throttle.refund_token(source, now)
-            raise
+            secret, session_token = given.secret_key, ""
+        except (AuthError, HoldfastError) as error:
+            if (found := await self._log_in_through_ldap(request, given)) is None:
+                if not isinstance(error, AuthError):  # the access key was not checked
+                    services.throttle.refund_token(source, now)
+                    raise
+                services.log.warning("console login failed", source=source)
+                raise LoginRefused from None
+            caller, secret, session_token = found[0].caller, found[0].secret, found[1]
         services.throttle.refund_token(source, now)
-        token, csrf, expires_s = self.start_session(caller, given.secret_key)
+        token, csrf, expires_s = self.start_session(caller, secret, session_token)
         services.log.info("console login succeeded", user=caller.name, source=source)
         return caller, token, csrf, expires_s
+
+    async def _log_in_through_ldap(
+        self, request: Request, given: LoginRequest
+    ) -> tuple[Credential, str] | None:
+        """Also for the id of an access key, or any user could lock out another by creating a key with their name."""
+        services = self._services
+        if services.settings.ldap is None or given.access_key == services.settings.root_user:
+            return None
+        try:
+            return await services.authorizer.sign_in_with_password(
+                request.scope,
+                given.access_key,
+                given.secret_key,
+                deadline=get_request_deadline(request),
+            )
+        except WrongLdapPassword:
+            return None
 
     def get_client_address(self, request: Request) -> str:
         return session.resolve_client_address(

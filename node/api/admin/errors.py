@@ -13,6 +13,7 @@ from typing import Any
 
 from iam import errors as iam
 from node.base import errors
+from node.services.identity.login_throttle import TooManyAttempts
 
 _MAX_PROBLEMS_SHOWN = 5
 _STATUS = {
@@ -80,14 +81,6 @@ class NotLoggedIn(errors.HoldfastError):
 
 class LoginRefused(errors.HoldfastError):
     """The access key or the secret key is incorrect."""
-
-
-class TooManyAttempts(errors.HoldfastError):
-    """Too many failed login attempts."""
-
-    def __init__(self, wait_s: float) -> None:
-        self.retry_after_s = max(1, round(wait_s))
-        super().__init__(f"Too many failed login attempts. Try again in {self.retry_after_s} s.")
 
 
 _LATER = "Try again in a moment, or open the console of another node."

@@ -16,12 +16,12 @@ from node.api.admin.interfaces import (
     MigrationControl,
 )
 from node.api.admin.revoked_sessions import RevokedSessions
-from node.api.admin.session import LoginThrottle
 from node.api.iam.local_client import LocalIamClient
 from node.api.s3.local_client import LocalS3Client
 from node.base.config.settings import Settings
 from node.base.model.copy_coverage import OtherStores
 from node.runtime.interfaces import Clock, Rng
+from node.services.identity.login_throttle import LoginThrottle
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
 # ASGI scope key of a long request: an ExitStack that is closed after the response was sent.

@@ -1,4 +1,4 @@
-"""Stateless console sessions in signed cookies, and login throttling.
+"""Stateless console sessions in signed cookies.
 
 A cookie holds the access key, the expiry, an 8-byte nonce and a MAC. The MAC key is derived from the cluster secret
 and the user's secret key. Any node can therefore verify a session, and it ends when the access key is deleted,
@@ -13,9 +13,7 @@ from __future__ import annotations
 import base64
 import binascii
 import hmac
-import ipaddress
 import re
-from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -24,6 +22,7 @@ import msgspec
 from iam.session import MAX_TOKEN_BYTES
 from node.api.http.proxies import is_trusted_proxy
 from node.base import limits
+from node.services.identity.login_throttle import reduce_address
 
 _COOKIE = "holdfast_session"
 PURPOSE = "console"
@@ -155,55 +154,13 @@ def _compute_mac(key: bytes, secret: str, purpose: bytes, payload: bytes) -> byt
     return hmac.digest(bound, purpose + b"\0" + payload, "sha256")
 
 
-class LoginThrottle:
-    """Limits password guessing with a token bucket per client address.
-
-    A successful login refunds its token, so only failures are throttled.
-    """
-
-    def __init__(self) -> None:
-        self._sources: OrderedDict[str, tuple[float, float]] = OrderedDict()  # (tokens, time)
-
-    def take_token_or_get_delay(self, source: str, now: float) -> float:
-        """Takes a token and returns 0.0, or returns the seconds until one is available."""
-        tokens = self._available_tokens(source, now)
-        if tokens < 1.0:
-            return (1.0 - tokens) * limits.LOGIN_REFILL_S
-        self._set_token_count(source, tokens - 1.0, now)
-        return 0.0
-
-    def refund_token(self, source: str, now: float) -> None:
-        self._set_token_count(
-            source, min(self._available_tokens(source, now) + 1.0, limits.LOGIN_BURST), now
-        )
-
-    def _available_tokens(self, source: str, now: float) -> float:
-        tokens, since = self._sources.get(source, (float(limits.LOGIN_BURST), now))
-        return min(tokens + (now - since) / limits.LOGIN_REFILL_S, float(limits.LOGIN_BURST))
-
-    def _set_token_count(self, source: str, tokens: float, now: float) -> None:
-        self._sources[source] = (tokens, now)
-        self._sources.move_to_end(source)
-        while len(self._sources) > limits.LOGIN_SOURCES:
-            self._sources.popitem(last=False)
-
-
 def resolve_client_address(
     address: str, forwarded: Sequence[str], trusted_proxies: tuple[str, ...]
 ) -> str:
-    """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded.
-
-    An IPv6 address is reduced to its /64, because one client controls the entire network.
-    """
+    """Returns the address to throttle: that of the socket, or the one that a trusted proxy forwarded."""
     if is_trusted_proxy(address, trusted_proxies):
         for candidate in reversed(forwarded):
             if not is_trusted_proxy(candidate, trusted_proxies):
                 address = candidate
                 break
-    try:
-        found = ipaddress.ip_address(address)
-    except ValueError:
-        return address[:64]
-    if found.version == 6:
-        return str(ipaddress.ip_network((found, 64), strict=False))
-    return str(found)
+    return reduce_address(address)

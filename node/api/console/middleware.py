@@ -81,6 +81,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
         return "replication_setup"
     if path.startswith("/admin/v1/standby") and method not in _SAFE_METHODS:
         return "standby"
+    if path == "/api/login":
+        return "login"
     if path == "/admin/v1/alerts/test":
         return "alert_test"
     if path == "/admin/v1/openapi.json":

@@ -23,7 +23,7 @@ from node.api.http.body_buffer import BodyBuffer
 from node.api.iam import authorization, errors, parameters, responses
 from node.api.iam.actions import ACTIONS, VERSIONS
 from node.api.iam.errors import IamApiError
-from node.api.iam.handlers import own_sessions, sign_on
+from node.api.iam.handlers import ldap_sign_on, own_sessions, sign_on
 from node.api.iam.types import ActionSpec, IamRequest
 from node.api.s3 import cors
 from node.api.s3.errors import ErrorResponse, retry_after_headers
@@ -38,11 +38,13 @@ from node.runtime.observe.log import request_id as request_ids
 from node.runtime.observe.metrics.requests import RequestMetrics
 from node.services.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
 from node.services.identity.openid import IdTokenVerifier
+from node.services.identity.providers import WEB_IDENTITY
 from node.services.identity.service import IdentityService
 
 # IAM is a global service: clients always sign for this region.
 _REGIONS = frozenset({"us-east-1"})
 _FORM = b"application/x-www-form-urlencoded"
+_MINIO_ACTIONS = {**sign_on.ACTIONS, ldap_sign_on.ACTION.name: ldap_sign_on.ACTION}
 
 
 _HEADERS = (
@@ -168,6 +170,8 @@ class IamApi:
             spec, given = own_sessions.ACTION, own_sessions.parse_parameters(form)
         elif self._asks_for_provider_policies(spec, form):
             spec, given = sign_on.ACTIONS[spec.name], sign_on.parse_parameters(form)
+        elif spec is ldap_sign_on.ACTION:
+            given = ldap_sign_on.parse_parameters(form)
         else:
             given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
         directory = await self._identity().get_directory(deadline=deadline)
@@ -189,7 +193,7 @@ class IamApi:
         return await spec.handler(call)
 
     def _asks_for_provider_policies(self, spec: ActionSpec, form: Mapping[str, Any]) -> bool:
-        if spec.name == sign_on.WEB_IDENTITY:
+        if spec.name == WEB_IDENTITY:
             return bool(self._identity().sign_on.providers) and sign_on.names_no_iam_role(form)
         return spec.name == sign_on.CLIENT_GRANTS
 
@@ -257,7 +261,7 @@ def _pop_action(form: dict[str, Any]) -> ActionSpec:
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
         raise IamApiError("MissingAction", "The request must contain the parameter Action.")
-    spec = ACTIONS.get(name) or sign_on.ACTIONS.get(name)
+    spec = ACTIONS.get(name) or _MINIO_ACTIONS.get(name)
     if spec is None or version not in ("", VERSIONS[spec.service]):
         raise IamApiError(
             "InvalidAction",

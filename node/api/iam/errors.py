@@ -10,6 +10,8 @@ from node.api.iam.responses import NAMESPACES
 from node.api.s3.errors import ErrorResponse
 from node.base import errors as node_errors
 from node.base.xml_writer import element, elements, replace_illegal_characters
+from node.runtime.ldap.interface import LdapUnavailable
+from node.services.identity.login_throttle import TooManyAttempts
 
 _STATUS = {
     "AccessDenied": 403,
@@ -80,6 +82,10 @@ def _error_response(code: str, message: str, retry_after_s: int = 0) -> ErrorRes
 
 
 def translate_error(error: BaseException) -> ErrorResponse:
+    if isinstance(error, TooManyAttempts):
+        return _error_response(error.code, str(error), error.retry_after_s)
+    if isinstance(error, LdapUnavailable):
+        return _error_response("ServiceUnavailable", str(error), error.retry_after_s)
     if isinstance(error, node_errors.ClientError):
         if error.code == "InvalidArgument":  # raised by the marker parser shared with S3
             return _error_response("ValidationError", str(error))

@@ -16,12 +16,13 @@ from iam.model import AccessKey, Directory, User, iam_arn
 from node.api.http.asgi import Scope
 from node.api.iam import authorization, responses
 from node.api.iam.actions import ACTIONS
-from node.api.iam.handlers import sessions, sign_on, users
+from node.api.iam.handlers import ldap_sign_on, sessions, sign_on, users
 from node.api.iam.types import ActionSpec, IamRequest, find_identity
 from node.base import limits
 from node.base.config.openid_providers import SignOnProvider
 from node.runtime.interfaces import Clock
 from node.services.identity.callers import ANONYMOUS_CALLER, Caller, Credential
+from node.services.identity.ldap_service import LdapService
 from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import LoginResult, OpenIdLoginFlow
 from node.services.identity.service import IdentityService
@@ -186,6 +187,24 @@ class LocalIamClient:
         call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
         result = await sign_on.sign_in_with(call, provider, may_shorten=True)
         return await self._open_session(result, deadline)
+
+    async def sign_in_with_password(
+        self, scope: Scope, username: str, password: str, *, deadline: float
+    ) -> tuple[Credential, str]:
+        """Like `assume_role`, for an LDAP user."""
+        given = {
+            "LDAPUsername": username,
+            "LDAPPassword": password,
+            "DurationSeconds": limits.SESSION_S,
+        }
+        call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
+        result = await ldap_sign_on.sign_in_with_password(call, may_shorten=True)
+        return await self._open_session(result, deadline)
+
+    @property
+    def ldap(self) -> LdapService | None:
+        """None unless LDAP is configured. Authorize a request before it uses the server."""
+        return self._identity().ldap
 
     async def _open_session(
         self, result: responses.Element, deadline: float

@@ -175,6 +175,8 @@ PARSERS: Mapping[str, Parser] = {
     "VersionId": _string_parser(2, 12, "v[1-9][0-9]*"),
     "AssumeRolePolicyDocument": _document,
     "MaxSessionDuration": integer_parser(3600, 43200),
+    "LDAPUsername": _string_parser(1, 256),
+    "LDAPPassword": _string_parser(1, 1024),
     "Url": _string_parser(1, 255),
     "ClientIDList": _list_parser(_string_parser(1, 255), 100),
     "ClientID": _string_parser(1, 255),

@@ -255,6 +255,9 @@ ADMIN: dict[str, RetryPolicy] = {
     ),
     # For each issuer. Logins that wait for one hold at most half of the console's DEFAULT permits.
     "issuer_keys": RetryPolicy(4.0, 4.0, max_running=8, max_waiting=24),
+    # Logins that wait for the LDAP server leave some of the "login" permits to access keys.
+    "ldap": RetryPolicy(12.0, 12.0, max_running=16, max_waiting=32, idempotent=False),
+    "login": RetryPolicy(15.0, 15.0, max_running=64, max_waiting=64, idempotent=False),
     "transfer": RetryPolicy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
     "DEFAULT": RetryPolicy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),
 }

@@ -45,6 +45,7 @@ from node.services.identity.directory_store import DirectorySnapshot
 from node.services.identity.directory_writer import DirectoryWriter, RelabelBuckets
 from node.services.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.services.identity.key_usage import KeyUsageTracker
+from node.services.identity.ldap_service import LdapService
 from node.services.identity.mfa_verifier import MfaVerifier
 from node.services.identity.policy_audit import PolicyAuditor
 from node.services.identity.replica import DirectoryReplica
@@ -73,6 +74,7 @@ class IdentityService:
         any_region: bool = False,
         relabel_buckets: RelabelBuckets | None = None,
         sign_on: SignOnRules = NO_PROVIDERS,
+        ldap: LdapService | None = None,
     ) -> None:
         """With `any_region`, a client may sign for any region. Policies and records still see only `region`."""
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
@@ -83,7 +85,8 @@ class IdentityService:
         self._keks = keks
         self._clock = clock
         self.key_usage = uses
-        self.sign_on = sign_on
+        self.sign_on = sign_on if ldap is None else replace(sign_on, ldap=ldap.provider)
+        self.ldap = ldap
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng, relabel_buckets)
@@ -94,7 +97,7 @@ class IdentityService:
         # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.
         keys = _derive_session_keys("temporary credentials", keks.own + keks.adopted)
         self.token_service = SessionTokenService(
-            keys, self.get_credential, replica, clock, rng, sign_on
+            keys, self.get_credential, replica, clock, rng, self.sign_on
         )
 
     # ---- lifecycle ------------------------------------------------------------------------------------
@@ -419,4 +422,13 @@ def create_identity_service(
         any_region=settings.any_region,
         relabel_buckets=relabel_buckets,
         sign_on=SignOnRules(settings.openid_providers, settings.openid_max_age_s, policy_naming),
+        ldap=_create_ldap_service(settings, guard, clock),
     )
+
+
+def _create_ldap_service(settings: Settings, guard: Guard, clock: Clock) -> LdapService | None:
+    if settings.ldap is None:
+        return None
+    from node.runtime.ldap.client import LdapClient  # other nodes do not load the library
+
+    return LdapService(LdapClient(settings.ldap, clock), settings.ldap_max_age_s, guard, clock)

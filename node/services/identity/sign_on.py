@@ -1,4 +1,4 @@
-"""Turns the claims of a provider in HOLDFAST_OPENID_PROVIDERS into a `SignIn`, and that into a principal. No I/O."""
+"""Turns a `SignIn` of any identity provider into a principal, and OpenID claims into a `SignIn`. No I/O."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ from iam.errors import AuthError
 from iam.imports import get_imported_policy_name
 from iam.model import AccessKey, Credential, Directory, Policy, Principal, User
 from iam.patterns import UNVERIFIED
-from iam.session import Session, SignIn
+from iam.session import LDAP, Session, SignIn
 from node.base.config.openid_providers import SignOnProvider
 from node.services.identity import openid
+from node.services.identity.providers import IdentityProvider, LdapProvider, OpenIdProvider
 
 _NEVER_KEPT = (
     "jwt:jti",
@@ -42,11 +43,12 @@ class PolicyNaming(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class SignOnRules:
-    """The configured providers by name. Credentials end `max_age_s` after the sign-in that last confirmed them."""
+    """The configured identity providers. `providers` has the OpenID ones by name, and `max_age_s` is theirs."""
 
     providers: Mapping[str, SignOnProvider] = field(default_factory=dict)
     max_age_s: float = math.inf
     naming: PolicyNaming | None = None  # set if there are providers
+    ldap: LdapProvider | None = None
 
     def build_sign_in(
         self,
@@ -104,18 +106,16 @@ class SignOnRules:
         candidates = self.naming.from_minio(name), get_imported_policy_name(name)
         return next((n for n in candidates if n in directory.custom_policy_index), candidates[0])
 
-    def require_policies(
-        self, provider: SignOnProvider, sign_in: SignIn, directory: Directory
-    ) -> None:
-        assert self.naming is not None
+    def require_policies(self, sign_in: SignIn, directory: Directory) -> None:
+        provider = self.find_provider(sign_in)
+        assert self.naming is not None and provider is not None
         if not any(
             self.naming.find_policy(directory, each)
             for each in self.list_policies(directory, sign_in)
         ):
-            source = "the role policy" if provider.role_policies else f"the claim {provider.claim}"
             raise AuthError(
                 "AccessDenied",
-                f"You authenticated as {sign_in.name}, but {source} names no policy that exists.",
+                f"You authenticated as {sign_in.name}, but {provider.policy_source} names no policy that exists.",
             )
 
     def find_principal(self, directory: Directory, sign_in: SignIn) -> Principal | None:
@@ -128,7 +128,9 @@ class SignOnRules:
         holder = directory.user_index.get(session.sign_in.user)
         if session.holder_created_s not in (0.0, holder and holder.created_s):
             return None
-        principal = self.find_principal(directory, session.sign_in)
+        provider = self.find_provider(session.sign_in)
+        sign_in = None if provider is None else provider.update_session(session.sign_in, holder)
+        principal = None if sign_in is None else self.find_principal(directory, sign_in)
         if principal is None or (holder is not None and not holder.enabled):
             return None
         return replace(principal, session=session)
@@ -147,29 +149,36 @@ class SignOnRules:
         if not key.provider:
             return key.expires_s
         sign_in = user.find_sign_in(key.provider)
-        if sign_in is None or self._find_provider(sign_in) is None:
+        if sign_in is None or self.find_provider(sign_in) is None:
             return key.created_s  # it has stopped, at an unknown time
         return self._bound(key.expires_s, sign_in)
 
     def _bound(self, expires_s: float, sign_in: SignIn) -> float:
-        return min(expires_s or math.inf, sign_in.verified_s + self.max_age_s)
+        provider = self.find_provider(sign_in)
+        max_age_s = 0.0 if provider is None or sign_in.is_revoked else provider.max_age_s
+        return min(expires_s or math.inf, sign_in.verified_s + max_age_s)
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         """Returns the names of the policies that a sign-in has under the current settings."""
-        provider = self._find_provider(sign_in)
-        if provider is None:
-            return ()
-        of_role = tuple(self._get_stored_name(directory, each) for each in provider.role_policies)
-        return of_role or sign_in.policies
+        provider = self.find_provider(sign_in)
+        return () if provider is None else provider.list_policies(directory, sign_in)
 
-    def _find_provider(self, sign_in: SignIn) -> SignOnProvider | None:
-        return next((each for each in self.providers.values() if each.id == sign_in.provider), None)
+    def find_provider(self, sign_in: SignIn) -> IdentityProvider | None:
+        if sign_in.provider == LDAP:
+            return self.ldap
+        for each in self.providers.values():
+            if each.id == sign_in.provider:
+                return OpenIdProvider(
+                    self.max_age_s, each.claim, each.role_policies, self._get_stored_name
+                )
+        return None
 
     def _apply_settings(self, directory: Directory, principal: Principal) -> Principal | None:
         sign_in = principal.sign_in
-        if sign_in is None or self.naming is None or self._find_provider(sign_in) is None:
+        if sign_in is None or self.naming is None or self.find_provider(sign_in) is None:
             return None
-        sign_in = replace(sign_in, policies=self.list_policies(directory, sign_in))
+        if sign_in.provider != LDAP:  # `iam.decide` reads mappings, so that it never has stale ones
+            sign_in = replace(sign_in, policies=self.list_policies(directory, sign_in))
         return replace(principal, sign_in=sign_in, default_policies=self.naming.defaults)
 
 

@@ -113,6 +113,7 @@ _HOUSEKEEPING = (
     Schedule("clock", 5.0, 30.0, waits_for_drives=True),
     Schedule("smart", HOUR_S, 60.0, waits_for_drives=True),
     Schedule("vault-token", 1.0, 30.0, label="vault_token"),
+    Schedule("ldap-check", 1.0, DAY_S),
     Schedule("job-settings", 30.0, 10.0, label="pause"),
     Schedule(
         "rollback-check",

@@ -15,7 +15,6 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam.errors import AuthError
 from node.api.admin.access_control import AccessControl
-from node.api.admin.errors import TooManyAttempts
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.admin.session import get_cookie_prefix
 from node.api.console.pages.rendering import PageRenderer, PageRouter, is_local_path
@@ -23,6 +22,7 @@ from node.base import limits
 from node.base.config.openid_providers import DEFAULT_NAME
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.services.identity.callers import Credential
+from node.services.identity.login_throttle import TooManyAttempts
 from node.services.identity.openid import UserInfo
 from node.services.identity.openid_login import (
     PURPOSE,

@@ -218,7 +218,14 @@ class PageRenderer:
     async def render_login(self, request: Request, next: str = "/") -> Response:
         """Renders the login page. `next` is the console page to open after login."""
         next = next if is_local_path(next) else "/"
-        return self.render(request, "login.html", None, next=next, login_options=self.login_options)
+        return self.render(
+            request,
+            "login.html",
+            None,
+            next=next,
+            login_options=self.login_options,
+            has_ldap=self.services.settings.ldap is not None,
+        )
 
 
 def is_local_path(address: str) -> bool:

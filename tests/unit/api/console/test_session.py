@@ -7,13 +7,13 @@ import base64
 import pytest
 
 from node.api.admin.session import (
-    LoginThrottle,
     decode_session,
     issue_session,
     resolve_client_address,
     verify_session,
 )
 from node.base import limits
+from node.services.identity.login_throttle import LoginThrottle
 from tests.fakes.retained_items import count_retained
 
 KEYS = (b"k" * 32, b"o" * 32)
