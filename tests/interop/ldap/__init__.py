@@ -1,0 +1,1 @@
+"""Tests of LDAP logins against real OpenLDAP and Samba servers."""
