@@ -14,7 +14,7 @@ from node.base.model.names import is_valid_bucket_name
 from node.base.model.remote_buckets import RemoteClaim
 
 # Increase it with each new field of an identity and each new bucket setting: a release that ignored one could grant
-# additional rights.
+# additional rights. The fields for LDAP were added within format 2: such a release gives LDAP users no access at all.
 FORMAT = 2
 
 

@@ -78,10 +78,9 @@ class LdapCheck:
             raise Unavailable(self._previous_error)
 
     async def _test_connection(self) -> None:
-        async with self._ldap.server.connect() as session:
-            await session.check_settings()
-        self._connection_error, self._test_at = None, self._clock.monotonic() + self._interval_s
-        self._publish_connected(True)
+        async with self._ldap.server.connect():
+            self._connection_error, self._test_at = None, self._clock.monotonic() + self._interval_s
+            self._publish_connected(True)
 
     async def _check_next_users(self) -> bool:
         """Returns whether the round is complete."""

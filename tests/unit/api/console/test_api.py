@@ -733,7 +733,8 @@ def test_requests_map_to_existing_guard_policies() -> None:
     assert (
         rows("PUT", "/api/buckets/b/object") == rows("GET", "/api/buckets/b/object") == "transfer"
     )
-    assert rows("DELETE", "/api/buckets/b/object") == rows("POST", "/api/login") == "change"
+    assert rows("DELETE", "/api/buckets/b/object") == rows("POST", "/api/logout") == "change"
+    assert rows("POST", "/api/login") == "login"
     assert rows("GET", "/admin/v1/heal/census") == "census"
     assert rows("GET", "/cluster") == "DEFAULT"
     assert {"transfer", "change", "census", "DEFAULT"} <= ADMIN.keys()

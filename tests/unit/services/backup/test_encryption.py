@@ -2,6 +2,7 @@
 
 import hashlib
 
+import msgspec
 import pytest
 
 from iam.backup_records import add_records, sort_records
@@ -23,7 +24,11 @@ def flip(data, at, bit=1):
 
 
 def test_golden_file_opens():
-    assert decrypt(FILE) == BACKUP
+    def decode(backup):  # an entity is now written with fields that it did not have then
+        records = [(each.key, each.groups, each.decode()) for each in backup.identities]
+        return msgspec.structs.replace(backup, identities=records)
+
+    assert decode(decrypt(FILE)) == decode(BACKUP)
 
 
 def test_format_1_opens():
