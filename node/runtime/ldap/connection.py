@@ -21,6 +21,8 @@ from node.runtime.network.name_resolver import RESOLVER
 
 OPERATION_S = 5.0  # for a bind, or for all pages of a search
 MAX_MESSAGE_BYTES = 64 * 1024  # an entry has only the few attributes that a search names
+# Anyone on the network can forge the response to StartTLS, and sansldap needs quadratic time for a long integer.
+_MAX_START_TLS_BYTES = 2048
 PAGE_ENTRIES = 250
 _SEQUENCE = 0x30
 _MALFORMED = "sent a malformed response; check that this port serves LDAP"
@@ -157,7 +159,8 @@ class LdapConnection:
     async def _request_tls(self) -> None:
         self._codec.extended_request(sansldap.ExtendedOperations.LDAP_START_TLS.value)
         self._send()
-        result = self._build_result(await self._receive(sansldap.ExtendedResponse))
+        response = await self._receive(sansldap.ExtendedResponse, _MAX_START_TLS_BYTES)
+        result = self._build_result(response)
         if result.code:
             raise self.fail(
                 f"refuses StartTLS ({result.text}); give it a certificate, use ldaps://, "
@@ -182,8 +185,8 @@ class LdapConnection:
                 entries.append(message)
             await asyncio.sleep(0)  # reading buffered messages never yields
 
-    async def _receive(self, kind: type[M]) -> M:
-        data = await self._read_message()
+    async def _receive(self, kind: type[M], max_bytes: int = MAX_MESSAGE_BYTES) -> M:
+        data = await self._read_message(max_bytes)
         try:
             # sansldap silently drops a message that is truncated inside, so it gets one at a time.
             (message,) = self._codec.receive(data)
@@ -196,7 +199,7 @@ class LdapConnection:
         self._advice = ""
         return message
 
-    async def _read_message(self) -> bytes:
+    async def _read_message(self, max_bytes: int) -> bytes:
         reader = self._receiver.reader
         head = await reader.readexactly(2)
         length = head[1]
@@ -205,8 +208,8 @@ class LdapConnection:
         if length >= 0x80:
             head += await reader.readexactly(length - 0x80)
             length = int.from_bytes(head[2:])
-        if length > MAX_MESSAGE_BYTES:
-            raise self.fail(f"sent a message of more than {MAX_MESSAGE_BYTES} bytes")
+        if length > max_bytes:
+            raise self.fail(f"sent a message of more than {max_bytes} bytes")
         return head + await reader.readexactly(length)
 
     def _build_result(

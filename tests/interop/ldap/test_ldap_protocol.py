@@ -164,6 +164,8 @@ async def test_no_password_is_sent_after_a_refused_starttls():
         assert len(requests) == 1
     async with stand_in(start_tls=[encode_result(EXTENDED_DONE), CLOSE]) as config:
         await expect_outage(config | {"plaintext": False}, "TLS settings")
+    async with stand_in(start_tls=[encode_result(EXTENDED_DONE, 0, "x" * 3000)]) as config:
+        await expect_outage(config | {"plaintext": False}, "more than 2048 bytes")
 
 
 @in_node_loop
