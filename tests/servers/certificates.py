@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 class Certificates:
     """The PEM files `ca`, `crt` and `key`. The key is RSA, so that Kubernetes can sign tokens with it."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, address: str = "127.0.0.1") -> None:
         self.ca, self.crt, self.key = (str(folder / n) for n in ("ca.crt", "tls.crt", "tls.key"))
         now = datetime.datetime.now(datetime.UTC)
         ca_key, key = (rsa.generate_private_key(65537, 2048) for _ in range(2))
@@ -38,10 +38,10 @@ class Certificates:
             return builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
         signing = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
-        names = [x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName("localhost")]
+        names = [x509.IPAddress(ipaddress.ip_address(address)), x509.DNSName("localhost")]
         authority = issue("test CA", ca_key, x509.BasicConstraints(True, None), signing)
         Path(self.ca).write_bytes(authority)
-        Path(self.crt).write_bytes(issue("127.0.0.1", key, x509.SubjectAlternativeName(names)))
+        Path(self.crt).write_bytes(issue(address, key, x509.SubjectAlternativeName(names)))
         Path(self.key).write_bytes(
             key.private_bytes(
                 serialization.Encoding.PEM,

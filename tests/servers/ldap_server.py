@@ -25,7 +25,7 @@ LOCKING_POLICY = (
 )
 _UNPACKED = ROOT / "var/tools/debian-ldap"
 
-Values = str | Sequence[str]
+Values = str | Sequence[str | bytes]
 
 
 class DirectoryServer(abc.ABC):
@@ -259,8 +259,9 @@ def _format_record(record: Mapping[str, Values]) -> str:
     lines = []
     for name, values in record.items():
         for value in [values] if isinstance(values, str) else values:
-            is_plain = re.fullmatch(r"[\w=,.-]+", value, re.ASCII)
-            text = f" {value}" if is_plain else f": {base64.b64encode(value.encode()).decode()}"
+            data = value.encode() if isinstance(value, str) else value
+            is_plain = re.fullmatch(rb"[\w=,.-]+", data)
+            text = f" {data.decode()}" if is_plain else f": {base64.b64encode(data).decode()}"
             lines.append(f"{name}:{text}\n")
     return "".join(lines)
 
