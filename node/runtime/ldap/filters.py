@@ -57,15 +57,16 @@ def _escape(value: str) -> str:
 
 def _parse(text: str, username: str, dn: str) -> sansldap.LDAPFilter:
     values = {"%s": username, "%d": dn}
-    filled = re.sub("%[sd]", lambda match: values[match[0]], _remove_double_parentheses(text))
+    filled = re.sub("%[sd]", lambda match: values[match[0]], _standardize(text))
     try:
         return sansldap.LDAPFilter.from_string(filled)
     except RecursionError:
         raise ValueError("The filter is nested too deeply") from None
 
 
-def _remove_double_parentheses(text: str) -> str:
-    """MinIO accepts ((uid=%s)), and sansldap does not."""
+def _standardize(text: str) -> str:
+    """MinIO accepts (!a=b) and ((a=b)), and sansldap does not."""
+    text = re.sub(r"\(!([^()]+)\)", r"(!(\1))", text)
     characters, opened = list(text), []
     for position, character in enumerate(text):
         if character == "(":

@@ -226,6 +226,7 @@ def test_filters_that_parse():
     ):
         check_filter(text)
     assert str(build_filter("((&((a=%s))(((b=%d)))))", "%d*", "c=%s")) == "(&(a=%d\\2a)(b=c=%s))"
+    assert str(build_filter("(&(a=%s)(!b:1.2:=2))", "x")) == "(&(a=x)(!(b:1.2:=2)))"
 
 
 @pytest.mark.parametrize(
