@@ -38,6 +38,7 @@ KNOWN = {
     "migration/admin.py": 2,
     "migration/takeover.py": 2,
     "migration/worker.py": 2,
+    "runtime/ldap/session.py": 2,
     "runtime/system/system_resources.py": 1,
     "runtime/trusted_clock.py": 2,
     "services/buckets/access_log.py": 1,
