@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
 import uuid
+from urllib.parse import urlencode
 
 import pytest
+from botocore.exceptions import ClientError
 
 from iam.distinguished_names import fold_dn
 from node.runtime.ldap import client as client_module
@@ -17,8 +21,10 @@ from tests.interop.ldap.client_harness import (
     find_user_by_dn,
     make_client,
 )
+from tests.servers.holdfast import Holdfast
 from tests.servers.ldap_samba import Samba
 from tests.servers.ldap_server import BASE, GROUPS, PASSWORD, PEOPLE
+from tests.servers.process import request, until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]  # the first test installs Samba
 PAST, FUTURE = "132223104000000000", "157469184000000000"  # 2020 and 2100 as accountExpires
@@ -107,3 +113,36 @@ async def test_a_search_of_the_whole_domain_has_references_and_pages(samba):
     config = samba.config(user_bases=[BASE], group_bases=[BASE])
     assert len((await find_user(config, "joiner")).groups) == 260
     assert await find_user(config, "nobody") is None
+
+
+def test_a_nested_group_gives_access_until_the_account_is_disabled(servers, samba):
+    dn = samba.add_user("erika", cn="Mustermann, Erika")
+    group = samba.add_group("storage", [samba.add_group("team", [dn])])
+    node = Holdfast(
+        servers,
+        "samba-login",
+        HOLDFAST_LDAP=json.dumps(samba.config(user_bases=[BASE])),
+        HOLDFAST_LDAP_CHECK_INTERVAL="1s",
+        SSL_CERT_FILE=samba.ca,
+    )
+    node.s3.create_bucket(Bucket="data")
+    node.command("policy", "attach", "readwrite", "--ldap-group", group)
+
+    def assume():
+        login = {"LDAPUsername": "Erika", "LDAPPassword": PASSWORD}
+        return request("POST", f"{node.url}/?Action=AssumeRoleWithLDAPIdentity&{urlencode(login)}")
+
+    fields = dict(re.findall(r"<(\w+)>([^<]*)</", assume().body.decode()))
+    s3 = node.client(keys=[fields[n] for n in ("AccessKeyId", "SecretAccessKey", "SessionToken")])
+
+    def is_denied():
+        try:
+            s3.put_object(Bucket="data", Key="a")
+        except ClientError as error:
+            return error.response["ResponseMetadata"]["HTTPStatusCode"] in (400, 403)
+        return False
+
+    s3.put_object(Bucket="data", Key="a")
+    samba.disable_user(dn)
+    until("the session to end", is_denied)
+    assert assume().status == 403
