@@ -1,6 +1,6 @@
 """Calls minio-py's admin client, and prints each outcome as JSON. It runs with the interpreter of the test clients.
 
-Arguments: "compared" or "refused", the server's address, and root's keys.
+Arguments: "compared", "refused" or "ldap", the server's address, and root's keys.
 """
 
 import inspect
@@ -203,15 +203,27 @@ def refused():
     call.get_site_replication_status(SiteReplicationStatusOptions())
     call.edit_site_replication(PeerInfo("id", f"http://{ADDRESS}", "0", "0"))
     call.remove_site_replication("site", all_sites=True)
-    for method in ("attach_policy_ldap", "detach_policy_ldap"):
-        getattr(root("user"), method)(["readonly"], user="uid=ann")
-        getattr(root("group"), method)(["readonly"], group="cn=team")
-    call.list_access_keys_ldap("uid=ann", "all")
-    call.list_access_keys_ldap_bulk([], "all", all_users=True)
+
+
+def ldap():
+    """Expects the user bob in the group devs."""
+    bob, devs = "uid=bob,ou=people,dc=example,dc=com", "cn=devs,ou=groups,dc=example,dc=com"
+    root("user").attach_policy_ldap(["readonly"], user="bob")
+    root("group").attach_policy_ldap(["readonly"], group=devs)
+    root("bob").list_access_keys_ldap(bob, "sts-only")
+    root("all").list_access_keys_ldap_bulk([], "sts-only", all_users=True)
+    root("user").policy_set("writeonly", user=bob)
+    root("name").policy_set("diagnostics", user="bob")
+    root("group").policy_set("writeonly", group=devs)
+    root("replaced").detach_policy_ldap(["readonly"], user=bob)
+    root("user").detach_policy_ldap(["diagnostics"], user=bob)
+    root("group").detach_policy_ldap(["writeonly"], group=devs)
 
 
 if PART == "refused":
     refused()
+elif PART == "ldap":
+    ldap()
 else:
     with tempfile.NamedTemporaryFile("w", buffering=1) as written:
         print(json.dumps(policy("s3:PutObject")), file=written)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.interop.minio_identities import policy, statement
 from tests.servers import holdfast, minio
+from tests.servers.ldap_server import Slapd
 from tests.servers.process import ROOT, find_program
 
 pytestmark = pytest.mark.timeout(400)
@@ -54,6 +55,22 @@ def runs(servers):
         there = pool.submit(run_scenario, servers, "compared", old, minio.USER, minio.PASSWORD)
         here = run_scenario(servers, "compared", new, holdfast.USER, holdfast.PASSWORD)
     return there.result(), here, refused
+
+
+@pytest.fixture(scope="module")
+def ldap_runs(servers, runs):
+    slapd = Slapd(servers)
+    slapd.add_group("devs", [slapd.add_user("bob")])
+    old = minio.Minio(servers, **slapd.minio_variables())
+    settings = {
+        "HOLDFAST_COMPATIBILITY": "minio",
+        "HOLDFAST_LDAP": json.dumps(slapd.plain_config()),
+    }
+    new = holdfast.Holdfast(servers, drives=1, **settings)
+    return (
+        run_scenario(servers, "ldap", old, minio.USER, minio.PASSWORD),
+        run_scenario(servers, "ldap", new, holdfast.USER, holdfast.PASSWORD),
+    )
 
 
 def normalize(value: Any) -> Any:
@@ -111,9 +128,15 @@ def test_calls_for_missing_features_are_refused(runs):
     assert outcomes == {label: {"error": [501, "NotImplemented"]} for label in outcomes}
 
 
-def test_every_public_method_is_called_with_every_argument(runs):
+def test_the_ldap_calls_have_the_same_outcomes(ldap_runs):
+    there, here = (normalize(run["outcomes"]) for run in ldap_runs)
+    assert here == there and there["attach_policy_ldap: user"] == {"policiesAttached": ["readonly"]}
+
+
+def test_every_public_method_is_called_with_every_argument(runs, ldap_runs):
     _, compared, refused = runs
-    called = {name: sorted(used) for name, used in (compared["called"] | refused["called"]).items()}
+    arguments = ldap_runs[1]["called"] | compared["called"] | refused["called"]
+    called = {name: sorted(used) for name, used in arguments.items()}
     public = compared["public"].items()
     assert called == {name: sorted(names) for name, names in public if name not in NOT_CALLED}
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
 from iam import directory as ops
-from iam import own_keys
+from iam import ldap_users, own_keys
 from iam.canonical import format_iso_date
 from iam.errors import AuthError, NoSuchAccessKey
 from iam.foreign_policies import (
@@ -18,9 +19,13 @@ from iam.foreign_policies import (
     is_empty_policy,
     strip_dialect_marker,
 )
+from iam.ldap_mappings import MappingKind
 from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
+from iam.session import LDAP
+from node.api.iam import ldap_lookups
+from node.api.iam.key_expiry import get_shown_expiry
 from node.api.iam.local_client import AuthorizedDirectory
-from node.api.minio import root_keys
+from node.api.minio import ldap_holders, root_keys
 from node.api.minio.policies import from_minio_document, to_minio_document
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 from node.services.identity.steps import iter_in_steps
@@ -31,7 +36,7 @@ _STATUS = {
 }
 
 
-class _AddKeyRequest(msgspec.Struct, rename="camel"):
+class AddKeyRequest(msgspec.Struct, rename="camel"):
     """Clients send null, as well as "", for what they leave to the server."""
 
     policy: msgspec.Raw = msgspec.Raw(b"")
@@ -43,6 +48,10 @@ class _AddKeyRequest(msgspec.Struct, rename="camel"):
     comment: str | None = None  # the older name of `description`
     expiration: datetime | None = None
     status: str | None = None
+
+    @property
+    def expires_s(self) -> float:
+        return _parse_expiration(self.expiration)
 
 
 class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
@@ -79,6 +88,8 @@ def _resolve_user(call: MinioAdminRequest, name: str) -> str:
         return root_keys.HOLDER
     if call.caller.principal.sign_in is not None and name in ("", call.caller.access_key):
         return call.caller.name
+    if ldap_holders.is_caller(call, name):
+        return call.caller.name
     if name:
         return name
     if call.caller.principal.kind is not PrincipalKind.USER:
@@ -91,28 +102,48 @@ def _resolve_user(call: MinioAdminRequest, name: str) -> str:
 
 # ---- changes ----------------------------------------------------------------------------------------
 async def add_key(call: MinioAdminRequest) -> Any:
-    wanted = call.parse_body(_AddKeyRequest)
+    wanted = call.parse_body(AddKeyRequest)
     owner = _resolve_user(call, wanted.target_user or "")
-    expires_s = _parse_expiration(wanted.expiration)
     allowed = await call.authorize_iam_action(
-        "iam:CreateAccessKey", UserName=owner, KeyExpiry=str(expires_s)
+        "iam:CreateAccessKey", UserName=owner, KeyExpiry=str(wanted.expires_s)
     )
+    if call.is_ldap_name(allowed, MappingKind.USER, owner) and owner == wanted.target_user:
+        return await add_ldap_key(call, allowed, wanted)
+
+    def prepare(directory: Directory) -> Directory:
+        is_for_root = call.caller.is_root and owner == root_keys.HOLDER
+        return root_keys.ensure_holder(directory, allowed.now_s) if is_for_root else directory
+
+    return await _store_key(allowed, owner, wanted, prepare)
+
+
+async def add_ldap_key(
+    call: MinioAdminRequest, allowed: AuthorizedDirectory, wanted: AddKeyRequest
+) -> Any:
+    """Creates a key for another LDAP user. Like their own keys, it works while the server confirms them."""
+    name = wanted.target_user or ""
+    owner, confirm = await ldap_holders.authorize_new_key(call, allowed, name, wanted.expires_s)
+    return await _store_key(allowed, owner, wanted, confirm, LDAP)
+
+
+async def _store_key(
+    allowed: AuthorizedDirectory,
+    owner: str,
+    wanted: AddKeyRequest,
+    prepare: Callable[[Directory], Directory],
+    provider: str = "",
+) -> Any:
     key = msgspec.structs.replace(
         allowed.new_access_key(wanted.access_key or "", wanted.secret_key or ""),
         policy=_parse_key_policy(wanted.policy),
-        expires_s=expires_s,
+        expires_s=wanted.expires_s,
         status=_parse_status(wanted.status) or KeyStatus.ACTIVE,
         title=wanted.name or "",
         description=wanted.description or wanted.comment or "",
+        provider=provider,
     )
-
-    def add(directory: Directory) -> Directory:
-        if call.caller.is_root and owner == root_keys.HOLDER:
-            directory = root_keys.ensure_holder(directory, allowed.now_s)
-        return allowed.with_access_key(directory, owner, key)
-
-    changed = await allowed.update(add)
-    expiration = format_iso_date(allowed.get_key_expiry(*changed.key_index[key.id]))
+    changed = await allowed.update(lambda old: allowed.with_access_key(prepare(old), owner, key))
+    expiration = format_iso_date(get_shown_expiry(allowed, *changed.key_index[key.id]))
     return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
 
 
@@ -187,15 +218,15 @@ async def _authorize_key_action(
     return allowed, owner, key
 
 
-def _display_name(call: MinioAdminRequest, name: str) -> str:
+def _display_name(call: MinioAdminRequest, allowed: AuthorizedDirectory, name: str) -> str:
+    if record := ldap_users.find_record(allowed.directory, name):
+        return ldap_users.get_dn(record)
     return call.caller.access_key if call.caller.is_root and name == root_keys.HOLDER else name
 
 
-def _render_key(
-    call: MinioAdminRequest, owner: str, key: AccessKey, expires_s: float
-) -> dict[str, Any]:
+def _render_key(parent: str, key: AccessKey, expires_s: float) -> dict[str, Any]:
     return {
-        "parentUser": _display_name(call, owner),
+        "parentUser": parent,
         "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
         "impliedPolicy": not key.policy,
         "accessKey": key.id,
@@ -205,14 +236,15 @@ def _render_key(
     }
 
 
-def _render_user_keys(
+def render_user_keys(
     call: MinioAdminRequest, allowed: AuthorizedDirectory, name: str
 ) -> list[dict[str, Any]]:
     if name == root_keys.HOLDER and name not in allowed.directory.user_index:
         return []
     user = allowed.directory.user_index.get(name)
+    parent = _display_name(call, allowed, name)
     return [
-        _render_key(call, name, key, allowed.get_key_expiry(user, key))
+        _render_key(parent, key, get_shown_expiry(allowed, user, key))
         for key in allowed.list_access_keys(name)
         if user and key.id != name
     ]
@@ -221,7 +253,20 @@ def _render_user_keys(
 async def list_keys(call: MinioAdminRequest) -> Any:
     name = _resolve_user(call, call.get_parameter("user"))
     allowed = await call.authorize_iam_action("iam:ListAccessKeys", UserName=name)
-    return {"accounts": _render_user_keys(call, allowed, name)}
+    holders = [name]
+    if call.is_ldap_name(allowed, MappingKind.USER, name):
+        records = await ldap_lookups.find_records(allowed.directory, holders)
+        found = (each.user for each in records)
+        visible = [
+            each for each in found if allowed.is_allowed("iam:ListAccessKeys", UserName=each)
+        ]
+        holders = visible or holders
+    return {"accounts": [key for each in holders for key in render_user_keys(call, allowed, each)]}
+
+
+def plain_denial() -> AuthError:
+    """After exactly this message, `mc` asks for the caller's own keys instead of all."""
+    return AuthError("AccessDenied", "Access Denied.")
 
 
 async def list_keys_of_users(call: MinioAdminRequest) -> Any:
@@ -236,15 +281,17 @@ async def list_keys_of_users(call: MinioAdminRequest) -> Any:
             action, {} if all_users else {"UserName": wanted[0]}
         )
     except AuthError:
-        # After exactly this message, `mc admin accesskey ls` asks for the caller's own keys instead of all.
-        raise AuthError("AccessDenied", "Access Denied.") from None
+        raise plain_denial() from None
     shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
-    found = {}
-    async for name in iter_in_steps(allowed.directory.user_index if all_users else wanted):
+    directory, found = allowed.directory, {}
+    async for name in iter_in_steps(directory.user_index if all_users else wanted):
         if not allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             continue
-        keys = _render_user_keys(call, allowed, name)
-        found[_display_name(call, name)] = {"serviceAccounts": keys if shows else [], "stsKeys": []}
+        if all_users and ldap_holders.is_plain_holder(directory, directory.user_index[name]):
+            continue
+        keys = render_user_keys(call, allowed, name)
+        shown = _display_name(call, allowed, name)
+        found[shown] = {"serviceAccounts": keys if shows else [], "stsKeys": []}
     return found
 
 
@@ -256,15 +303,15 @@ async def get_key(call: MinioAdminRequest) -> Any:
         is_own or allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name)
     ):
         policy = _merge_user_policies(call, allowed, owner, key)
-    expires_s = allowed.get_key_expiry(owner, key)
+    expires_s = get_shown_expiry(allowed, owner, key)
     return {
-        **_render_key(call, owner.name, key, expires_s),
+        **_render_key(_display_name(call, allowed, owner.name), key, expires_s),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
         "expiration": format_iso_date(expires_s) if expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
-        "userProvider": "openid" if key.provider else "builtin",
+        "userProvider": {"": "builtin", LDAP: "ldap"}.get(key.provider, "openid"),
     }
 
 
@@ -273,7 +320,9 @@ def _merge_user_policies(
 ) -> str:
     directory = allowed.directory
     holders: tuple[Holder, ...] = (owner, *directory.list_groups_without_members(owner.name))
-    texts = [each.document for holder in holders for each in holder.inline]
+    record = owner.find_sign_in(LDAP) if key.provider == LDAP else None
+    mappings = [] if record is None else ldap_users.list_mappings(directory, record)
+    texts = [each.document for holder in (*holders, *mappings) for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))
     for name in allowed.list_sign_in_policies(owner, key):

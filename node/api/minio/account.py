@@ -7,9 +7,11 @@ from typing import Any
 
 import msgspec
 
+from iam import ldap_users
 from iam.canonical import format_iso_date
 from iam.foreign_policies import as_list, render_built_in_policy, strip_dialect_marker
 from iam.model import BUILT_IN_POLICIES
+from node.api.minio import ldap_holders
 from node.api.minio.cluster import render_backend, render_quota
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 from node.api.s3.local_client import BucketAccess
@@ -28,8 +30,10 @@ async def get_account_info(call: MinioAdminRequest) -> Any:
         raise MinioAdminError("NotImplemented", "usage is not counted by prefix; use `mc du`")
     caller, services = call.caller, call.services
     shows_policies = services.minio_compatible or caller.is_root
+    name = caller.access_key if caller.is_root else caller.name
+    record = ldap_holders.find_own_record(call)
     return {
-        "AccountName": caller.access_key if caller.is_root else caller.name,
+        "AccountName": name if record is None else ldap_users.get_dn(record),
         "Server": render_backend(services.view.cluster_status()),
         "Policy": _merge_own_policies(call) if shows_policies else None,
         "Buckets": await _list_buckets(call) or None,

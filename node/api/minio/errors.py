@@ -8,6 +8,7 @@ from iam import errors as iam
 from node.api.s3 import errors as s3
 from node.api.s3.errors import ErrorResponse
 from node.base.errors import ClientError
+from node.runtime.ldap.interface import LdapUnavailable
 
 _STATUS = {
     "ImportRefused": 409,
@@ -47,6 +48,8 @@ def translate_error(error: BaseException) -> ErrorResponse:
         return ErrorResponse(
             code=error.code, status=_STATUS.get(error.code, 400), message=str(error)
         )
+    if isinstance(error, LdapUnavailable):  # only authorized callers get this far
+        return ErrorResponse(code="ServiceUnavailable", status=503, message=str(error))
     return s3.to_error_response(error)
 
 

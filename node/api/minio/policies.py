@@ -13,9 +13,12 @@ from iam.canonical import format_iso_date
 from iam.directory import get_holder
 from iam.errors import MalformedPolicy, NoSuchPolicy, PolicyExists
 from iam.foreign_policies import render_built_in_policy, strip_dialect_marker, translate_policy_text
-from iam.model import Directory, Holder, Policy
+from iam.ldap_mappings import MappingKind
+from iam.model import Directory, Group, Holder, Policy
 from iam.rows import HOLDER_TYPES
 from iam.tables import Table
+from node.api.iam import ldap_mappings
+from node.api.iam.local_client import AuthorizedDirectory
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 from node.services.identity.steps import iter_in_steps
 
@@ -99,7 +102,7 @@ async def remove_policy(call: MinioAdminRequest) -> None:
 
     def remove(directory: Directory) -> Directory:
         is_gone = call.policy_names.find_policy(directory, name) is None  # no error at MinIO
-        return directory if is_gone else ops.remove_policy(directory, name)
+        return directory if is_gone else ldap_mappings.remove_policy(allowed, directory, name)
 
     await allowed.update(remove)
 
@@ -109,7 +112,11 @@ async def replace_attached_policies(call: MinioAdminRequest) -> None:
     kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
     name = call["userOrGroup"]
     policies = call.policy_names.parse_list(call.get_parameter("policyName"))
-    await _update_attached_policies(call, kind, name, policies, None)
+    allowed = await _authorize_listing(call, kind, name)
+    if call.is_ldap_name(allowed, ldap_kind := MappingKind(kind.lower()), name):
+        await call.ldap_mappings.replace(ldap_kind, name, policies)
+    else:
+        await _update_attached_policies(call, allowed, kind, name, policies, None)
 
 
 async def attach_policies(call: MinioAdminRequest) -> Any:
@@ -121,12 +128,22 @@ async def detach_policies(call: MinioAdminRequest) -> Any:
 
 
 async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool) -> Any:
+    kind, name, policies = parse_attachment(call)
+    allowed = await _authorize_listing(call, kind, name)
+    changed = await _update_attached_policies(call, allowed, kind, name, policies, attaches)
+    return render_change(call, changed, attaches=attaches)
+
+
+def parse_attachment(call: MinioAdminRequest) -> tuple[str, str, tuple[str, ...]]:
+    """Returns "User" or "Group", its name, and the stored names of the policies."""
     wanted = call.parse_body(_AttachmentRequest)
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument_error("specify either a user or a group")
     kind, holder = ("User", wanted.user) if wanted.user else ("Group", wanted.group)
-    policies = call.policy_names.parse_list(",".join(wanted.policies))
-    changed = await _update_attached_policies(call, kind, holder, policies, attaches)
+    return kind, holder, call.policy_names.parse_list(",".join(wanted.policies))
+
+
+def render_change(call: MinioAdminRequest, changed: tuple[str, ...], *, attaches: bool) -> Any:
     if not changed:
         raise MinioAdminError(
             "XMinioAdminPolicyChangeAlreadyApplied",
@@ -137,12 +154,20 @@ async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool)
     return {member: names, "updatedAt": format_iso_date(call.services.clock.now())}
 
 
+async def _authorize_listing(call: MinioAdminRequest, kind: str, name: str) -> AuthorizedDirectory:
+    return await call.authorize_iam_action(f"iam:ListAttached{kind}Policies", {f"{kind}Name": name})
+
+
 async def _update_attached_policies(
-    call: MinioAdminRequest, kind: str, name: str, policies: tuple[str, ...], attaches: bool | None
+    call: MinioAdminRequest,
+    allowed: AuthorizedDirectory,
+    kind: str,
+    name: str,
+    policies: tuple[str, ...],
+    attaches: bool | None,
 ) -> tuple[str, ...]:
     """Attaches or detaches policies and returns those that changed. If `attaches` is None, replaces all of them."""
     given, holder = {f"{kind}Name": name}, {kind.lower(): name}
-    allowed = await call.authorize_iam_action(f"iam:ListAttached{kind}Policies", given)
 
     def missing(directory: Directory) -> tuple[str, ...]:
         has = get_holder(directory, **holder).policies
@@ -200,6 +225,8 @@ async def list_policy_entities(call: MinioAdminRequest) -> Any:
                 yield each
 
     def is_visible(kind: str, holder: Holder) -> bool:
+        if isinstance(holder, Group) and holder.ldap_dn:  # `mc idp ldap policy entities` lists it
+            return False
         return allowed.is_allowed(f"iam:ListAttached{kind}Policies", **{f"{kind}Name": holder.name})
 
     holders_by_policy: dict[str, dict[str, list[str]]] = {

@@ -10,6 +10,8 @@ from node.api.minio import (
     bucket_archives,
     cluster,
     iam_archives,
+    ldap_keys,
+    ldap_policies,
     logs,
     policies,
     trace,
@@ -75,6 +77,22 @@ ROUTES: Mapping[tuple[str, str], Route] = {
     ),
     ("GET", "info-service-account"): Route(access_keys.get_key, encrypted_response=True),
     ("GET", "info-access-key"): Route(access_keys.get_key, encrypted_response=True),
+    ("POST", "idp/ldap/policy/attach"): Route(
+        ldap_policies.attach_policies, encrypted_request=True, encrypted_response=True
+    ),
+    ("POST", "idp/ldap/policy/detach"): Route(
+        ldap_policies.detach_policies, encrypted_request=True, encrypted_response=True
+    ),
+    ("GET", "idp/ldap/policy-entities"): Route(
+        ldap_policies.list_policy_entities, encrypted_response=True
+    ),
+    ("PUT", "idp/ldap/add-service-account"): Route(
+        ldap_keys.add_key, encrypted_request=True, encrypted_response=True
+    ),
+    ("GET", "idp/ldap/list-access-keys"): Route(ldap_keys.list_keys, encrypted_response=True),
+    ("GET", "idp/ldap/list-access-keys-bulk"): Route(
+        ldap_keys.list_keys_of_users, encrypted_response=True
+    ),
     ("GET", "export-iam"): Route(iam_archives.export_archive, max_bytes=limits.ARCHIVE_BYTES),
     ("PUT", "import-iam"): Route(iam_archives.import_archive, max_bytes=limits.ARCHIVE_BYTES),
     ("PUT", "import-iam-v2"): Route(iam_archives.import_archive_v2, max_bytes=limits.ARCHIVE_BYTES),

@@ -9,11 +9,15 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from iam.distinguished_names import is_dn
 from iam.errors import AuthError
-from iam.model import Directory
+from iam.ldap_mappings import MappingKind
+from iam.model import ACCOUNT_ID, Directory
 from node.api.admin.interfaces import BucketAdmin, ClusterView, MonitoringControl
 from node.api.http.asgi import Scope
+from node.api.iam.ldap_mappings import LdapMappings
 from node.api.iam.local_client import AuthorizedDirectory, LocalIamClient
+from node.api.iam.types import find_identity
 from node.api.minio.policy_names import PolicyNames
 from node.api.minio.rolling_restart import RollingRestart
 from node.api.s3.local_client import LocalS3Client
@@ -66,6 +70,18 @@ class MinioAdminRequest:
     @property
     def policy_names(self) -> PolicyNames:
         return PolicyNames(self.services.minio_compatible)
+
+    @property
+    def ldap_mappings(self) -> LdapMappings:
+        ldap, attach = self.services.authorizer.ldap, self.policy_names.attach
+        return LdapMappings(self.authorize_iam_action, ldap, self.deadline, attach)
+
+    def is_ldap_name(self, allowed: AuthorizedDirectory, kind: MappingKind, name: str) -> bool:
+        """Returns whether a call for built-in users and groups means an LDAP entry. A built-in one comes first."""
+        directory, is_user = allowed.directory, kind is MappingKind.USER
+        if directory.account != ACCOUNT_ID or find_identity(directory, kind, name) is not None:
+            return False
+        return is_dn(name) or (is_user and self.services.authorizer.ldap is not None)
 
     def __getitem__(self, name: str) -> str:
         value = self.get_parameter(name)

@@ -6,7 +6,8 @@ from node.api.minio.types import MinioAdminError
 
 # The first entry with a word that occurs in the call's path applies.
 _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
-    (("ldap",), "LDAP is not supported; connect the directory through an OpenID Connect provider"),
+    (("revoke-tokens/ldap",), "use `holdfast user disable`, or disable the user in the directory"),
+    (("ldap",), "set MINIO_IDENTITY_LDAP_* or HOLDFAST_LDAP on every node, and restart the nodes"),
     (
         ("idp", "revoke-tokens", "temporary-account"),
         "set MINIO_IDENTITY_OPENID_* on every node, or register an OpenID Connect provider with "

@@ -9,9 +9,13 @@ import msgspec
 
 from iam import directory as ops
 from iam.canonical import format_iso_date
+from iam.distinguished_names import is_dn
 from iam.errors import NotAMember
-from iam.model import Directory, User
+from iam.ldap_mappings import MappingKind, find_mapping, get_mapping_kind, iter_mappings
+from iam.model import Directory, Group, User
+from node.api.iam.ldap_mappings import is_visible
 from node.api.iam.local_client import AuthorizedDirectory
+from node.api.minio import ldap_holders
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 from node.services.identity.steps import iter_in_steps
 
@@ -57,13 +61,38 @@ def _encode_json(value: Any) -> msgspec.Raw:
 
 async def list_users(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListUsers")
-    users = iter_in_steps(allowed.directory.user_index.iter_after())
-    return {user.name: _encode_json(_render_user(call, allowed, user)) async for user in users}
+    directory = allowed.directory
+    found = {
+        user.name: _encode_json(_render_user(call, allowed, user))
+        async for user in iter_in_steps(directory.user_index.iter_after())
+        if not ldap_holders.is_plain_holder(directory, user)
+    }
+    async for each in iter_in_steps(iter_mappings(directory)):
+        if get_mapping_kind(each) is MappingKind.USER and is_visible(allowed, each):
+            found.setdefault(each.ldap_dn, _encode_json(_render_mapping(call, each, "enabled")))
+    return found
+
+
+def _render_mapping(call: MinioAdminRequest, mapping: Group, status: str = "") -> dict[str, Any]:
+    """As at MinIO, an LDAP user with a policy appears as a user, whose name is the DN."""
+    return {
+        "policyName": call.policy_names.format_list(mapping.policies),
+        "status": status,
+        "updatedAt": format_iso_date(mapping.created_s),
+    }
+
+
+def _find_mapping(allowed: AuthorizedDirectory, kind: MappingKind, name: str) -> Group | None:
+    found = find_mapping(allowed.directory, kind, name) if is_dn(name) else None
+    return found if found is not None and is_visible(allowed, found) else None
 
 
 async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
     allowed = await call.authorize_iam_action("iam:GetUser", UserName=name)
+    mapping = _find_mapping(allowed, MappingKind.USER, name)
+    if mapping is not None and name not in allowed.directory.user_index:
+        return _render_mapping(call, mapping)
     user = ops.get_user(allowed.directory, name)
     return _render_user(call, allowed, user)
 
@@ -139,12 +168,19 @@ async def set_user_status(call: MinioAdminRequest) -> None:
 # ---- groups -----------------------------------------------------------------------------------------
 async def list_groups(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListGroups")
-    return list(allowed.directory.group_index)
+    return [
+        group.ldap_dn or group.name
+        async for group in iter_in_steps(allowed.directory.groups_without_members.iter_after())
+        if not group.ldap_dn or get_mapping_kind(group) is MappingKind.GROUP
+    ]
 
 
 async def get_group(call: MinioAdminRequest) -> Any:
     name = call["group"]
     allowed = await call.authorize_iam_action("iam:GetGroup", GroupName=name)
+    mapping = _find_mapping(allowed, MappingKind.GROUP, name)
+    if mapping is not None and name not in allowed.directory.group_index:
+        return {"name": name, "policy": call.policy_names.format_list(mapping.policies)}
     found = ops.get_group(allowed.directory, name)
     sees = allowed.is_allowed("iam:ListAttachedGroupPolicies", GroupName=name)
     return {

@@ -254,9 +254,9 @@ async def test_identity_import_and_export() -> None:
     other = MinioAdminServer()
     assert (await other.ask("PUT", "import-iam", archive.content)).status_code == 200
     assert (await other.request_json("GET", "list-users")).keys() == {"carla", "dora"}
-    lossy = iam_export() | {"stsuser_mappings": {"uid=eva": {"policy": "readwrite"}}}
+    lossy = iam_export() | {"stsuser_mappings": {"custom:eva": {"policy": "readwrite"}}}
     refused = await world.ask("PUT", "import-iam", iam_archive(lossy))
-    assert status_and_code(refused) == (409, "ImportRefused") and "uid=eva" in refused.text
+    assert status_and_code(refused) == (409, "ImportRefused") and "custom:eva" in refused.text
 
 
 # ---- authorization and invalid requests ----------------------------------------------------------------
@@ -285,6 +285,11 @@ READS = [
     ("GET", "list-access-keys-bulk", {"all": "true"}),
     ("GET", "info-service-account", {"accessKey": "x"}),
     ("GET", "info-access-key", {"accessKey": "x"}),
+    ("GET", "idp/ldap/policy-entities", {}),
+    ("GET", "idp/ldap/policy-entities", {"user": "bob"}),
+    ("GET", "idp/ldap/list-access-keys", {"userDN": "bob"}),
+    ("GET", "idp/ldap/list-access-keys-bulk", {"all": "true"}),
+    ("GET", "idp/ldap/list-access-keys-bulk", {"userDNs": "bob"}),
     ("GET", "export-iam", {}),
     ("GET", "export-bucket-metadata", {}),
     ("GET", "trace", {"s3": "true"}),
@@ -306,6 +311,9 @@ async def test_user_without_permissions_is_denied_on_every_route() -> None:
         ("PUT", "add-canned-policy", READ, False, {"name": "p"}),
         ("POST", "idp/builtin/policy/attach", {"policies": ["admin"], "user": "ann"}, True, {}),
         ("POST", "idp/builtin/policy/detach", {"policies": ["admin"], "user": "ann"}, True, {}),
+        ("POST", "idp/ldap/policy/attach", {"policies": ["admin"], "user": "bob"}, True, {}),
+        ("POST", "idp/ldap/policy/detach", {"policies": ["admin"], "group": "cn=g"}, True, {}),
+        ("PUT", "idp/ldap/add-service-account", {"targetUser": "bob"}, True, {}),
         ("PUT", "add-service-account", {}, True, {}),
         ("POST", "update-service-account", {}, True, {"accessKey": "ann"}),
         ("PUT", "import-iam", iam_archive(), False, {}),
