@@ -30,8 +30,14 @@ def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
     groups = api.fetch_all(responses.Group, "groups")
     print_rows(
         ("name", "policies", "members"),
-        [(each.name, each.policies, each.members) for each in groups],
+        [(_format_name(each), each.policies, each.members) for each in groups],
         if_empty="There are no groups. Create one with `holdfast group create NAME`.",
+    )
+
+
+def _format_name(group: responses.Group) -> str:
+    return (
+        f"{group.name} (LDAP {group.ldap_kind}: {group.ldap_dn})" if group.ldap_dn else group.name
     )
 
 
@@ -62,7 +68,11 @@ def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
     if as_json:
         print_json({"members": found.members})
         return
-    if not found.members:
+    if found.ldap_dn:
+        print_line(
+            f"Group {_format_name(found)} only holds policies, and has no members.", err=True
+        )
+    elif not found.members:
         advice = f"Add one with `holdfast group add-member {group} USER`."
         print_line(f"Group {group} has no members. {advice}", err=True)
     for member in found.members:

@@ -127,7 +127,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast key create alice --name backups --expires 90d",
     ),
     "key delete": ("holdfast key delete HFEXAMPLEKEY",),
-    "policy list": ("holdfast policy list",),
+    "policy list": ("holdfast policy list", "holdfast policy list --ldap-user alice"),
     "policy show": ("holdfast policy show readonly",),
     "policy create": (
         "holdfast policy create readers policy.json",
@@ -137,10 +137,12 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "policy attach": (
         "holdfast policy attach readonly alice",
         "holdfast policy attach readwrite --group developers",
+        "holdfast policy attach readwrite --ldap-group cn=developers,ou=groups,dc=example,dc=com",
     ),
     "policy detach": (
         "holdfast policy detach readonly alice",
         "holdfast policy detach readwrite --group developers",
+        "holdfast policy detach readonly --ldap-user alice",
     ),
     "heal": ("holdfast heal status", "holdfast heal --scan"),
     "heal status": ("holdfast heal status --json",),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -29,6 +29,8 @@ from node.cli.terminal_output import print_line
 
 User = Annotated[str, typer.Argument(help="Name of the user.", show_default=False)]
 Group = Annotated[str, typer.Option(help="Name of a group, in place of the user.")]
+LdapUser = Annotated[str, typer.Option(help="Login name or DN of an LDAP user.")]
+LdapGroup = Annotated[str, typer.Option(help="DN of an LDAP group.")]
 Policy = Annotated[str, typer.Argument(help="Name of the policy.")]
 Document = Annotated[Path, typer.Argument(help="A JSON file, or - for standard input.")]
 
@@ -48,8 +50,23 @@ _ONE_BUCKET = "For access to one bucket only, use `holdfast key create --bucket 
 _ITEMS_SHOWN = 3
 
 
-def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
-    """List policies, and what each allows."""
+class _Holder(NamedTuple):
+    user: str
+    group: str
+    ldap_user: str
+    ldap_group: str
+
+
+def _list_policies(
+    api: AdminApi, as_json: AsJson = False, ldap_user: LdapUser = "", ldap_group: LdapGroup = ""
+) -> None:
+    """List policies, and what each allows.
+
+    With --ldap-user or --ldap-group, list the policies that apply to that entry.
+    """
+    if ldap_user or ldap_group:
+        _list_ldap_policies(api, ldap_user, ldap_group, as_json)
+        return
     if as_json:
         print_json({"policies": api.fetch_all_pages("policies")})
         return
@@ -59,6 +76,22 @@ def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
     rows = [(each.name, each.built_in, _summarize(each)) for each in policies]
     print_rows(("name", "built in", "allows"), rows)
     print_line(_ONE_BUCKET, err=True)
+
+
+def _list_ldap_policies(api: AdminApi, user: str, group: str, as_json: bool) -> None:
+    if user and group:
+        raise ConfigError("use either --ldap-user or --ldap-group")
+    query = (("kind", "user" if user else "group"), ("name", user or group))
+    response = api.request("GET", "/ldap/policies", query=query)
+    if as_json:
+        print_json(response)
+        return
+    found = decode_response(responses.LdapPolicies, response)
+    print_rows(
+        ("kind", "DN", "policies"),
+        [(each.kind, each.dn, each.policies) for each in found.mappings],
+        if_empty=f"No policy applies to {found.dn}.",
+    )
 
 
 def _show_policy(api: AdminApi, name: Policy) -> None:
@@ -123,31 +156,48 @@ def _delete_policy(api: AdminApi, name: Policy) -> None:
     print_line(f"Deleted the policy {name}.")
 
 
-def _attach_policy(api: AdminApi, policy: Policy, user: User = "", group: Group = "") -> None:
+def _attach_policy(
+    api: AdminApi,
+    policy: Policy,
+    user: User = "",
+    group: Group = "",
+    ldap_user: LdapUser = "",
+    ldap_group: LdapGroup = "",
+) -> None:
     """Give a user or a group the permissions of a policy."""
-    api.request("PUT", _attachment_path(policy, user, group))
-    print_line(f"Attached the policy {policy} to {_name_holder(user, group)}.")
+    holder = _send_attachment(api, "PUT", policy, _Holder(user, group, ldap_user, ldap_group))
+    print_line(f"Attached the policy {policy} to {holder}.")
     if "ALL buckets" in BUILT_IN.get(policy, ""):
         print_line(f"Note: {policy} applies to all buckets. {_ONE_BUCKET}", err=True)
 
 
-def _detach_policy(api: AdminApi, policy: Policy, user: User = "", group: Group = "") -> None:
+def _detach_policy(
+    api: AdminApi,
+    policy: Policy,
+    user: User = "",
+    group: Group = "",
+    ldap_user: LdapUser = "",
+    ldap_group: LdapGroup = "",
+) -> None:
     """Take a policy away from a user or a group."""
-    api.request("DELETE", _attachment_path(policy, user, group))
-    print_line(f"Detached the policy {policy} from {_name_holder(user, group)}.")
+    holder = _send_attachment(api, "DELETE", policy, _Holder(user, group, ldap_user, ldap_group))
+    print_line(f"Detached the policy {policy} from {holder}.")
 
 
-def _name_holder(user: str, group: str) -> str:
-    return f"the user {user}" if user else f"the group {group}"
-
-
-def _attachment_path(policy: str, user: str, group: str) -> str:
-    if bool(user) == bool(group):
-        raise ConfigError("name either a user, or a group with --group")
-    collection = "groups" if group else "users"
-    return (
-        f"/{collection}/{quote_path_segment(user or group)}/policies/{quote_path_segment(policy)}"
-    )
+def _send_attachment(api: AdminApi, method: str, policy: str, holder: _Holder) -> str:
+    """Returns a description of the holder."""
+    if sum(map(bool, holder)) != 1:
+        raise ConfigError(
+            "name either a user, or a group with --group, or use one of --ldap-user and --ldap-group"
+        )
+    kind = "user" if holder.user or holder.ldap_user else "group"
+    path = f"policies/{quote_path_segment(policy)}"
+    if name := holder.user or holder.group:
+        api.request(method, f"/{kind}s/{quote_path_segment(name)}/{path}")
+        return f"the {kind} {name}"
+    query = (("kind", kind), ("name", holder.ldap_user or holder.ldap_group))
+    entry = api.fetch(responses.LdapEntry, method, f"/ldap/{path}", query=query)
+    return f"the LDAP {kind} {entry.dn}"
 
 
 def fetch_by_name(api: AdminApi, collection: str, name: str) -> dict[str, object] | None:

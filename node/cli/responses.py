@@ -443,6 +443,8 @@ class Group(Struct, frozen=True, kw_only=True):
     members: tuple[str, ...] | None
     policies: tuple[str, ...] | None
     inline_policies: tuple[str, ...] | None = None
+    ldap_dn: str = ""
+    ldap_kind: str = ""
 
 
 class IdentityExport(Struct, frozen=True, kw_only=True):
@@ -604,6 +606,22 @@ class LayoutPlan(Struct, frozen=True, kw_only=True):
     tolerance_note: str = ""
     warnings: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
+
+
+class LdapEntry(Struct, frozen=True, kw_only=True):
+    dn: str
+
+
+class LdapMapping(Struct, frozen=True, kw_only=True):
+    kind: str
+    dn: str
+    policies: tuple[str, ...]
+    group: str
+
+
+class LdapPolicies(Struct, frozen=True, kw_only=True):
+    dn: str
+    mappings: tuple[LdapMapping, ...]
 
 
 class Lock(Struct, frozen=True, kw_only=True):
@@ -854,3 +872,5 @@ class User(Struct, frozen=True, kw_only=True):
     created_s: float
     canonical_id: str = ""
     person: str = ""
+    ldap_dn: str = ""
+    ldap_revoked: bool = False

@@ -51,10 +51,12 @@ def _show_user(api: AdminApi, name: User, as_json: AsJson = False) -> None:
         return
     user = decode_response(responses.User, found)
     print_line(f"User      {_format_name(user)}, created {format_time(user.created_s)}")
-    print_line(
-        f"State     {'enabled' if user.enabled else 'disabled: its access keys are refused'}"
-    )
+    is_enabled = user.enabled and not user.ldap_revoked
+    print_line(f"State     {'enabled' if is_enabled else 'disabled: its access keys are refused'}")
     print_line(f"Policies  {_format_names(_list_policies(user))}")
+    if user.ldap_dn:
+        command = f"holdfast policy list --ldap-user {shlex.quote(user.ldap_dn)}"
+        print_line(f"          For those of the DN and its LDAP groups, run `{command}`.")
     print_line(f"Groups    {_format_names(user.groups)}")
     if user.keys is not None:
         print_line()
@@ -96,6 +98,9 @@ def _user_path(name: str) -> str:
 
 
 def _format_name(user: responses.User) -> str:
+    if user.ldap_dn:
+        state = "; removed or disabled in the directory" if user.ldap_revoked else ""
+        return f"{user.name} (LDAP: {user.person}, {user.ldap_dn}{state})"
     return f"{user.name} (OpenID: {user.person})" if user.person else user.name
 
 

@@ -24,6 +24,7 @@ from node.services.identity.declarations import (
     MAX_APPLY_STEPS,
     Declaration,
     Declarations,
+    DeclaredGroup,
     DeclaredUser,
 )
 from node.services.identity.declared_changes import list_steps
@@ -110,7 +111,9 @@ def plan_identity_changes(
             if isinstance(new, DeclaredUser):
                 new, keys = _split_off_new_keys(name, old or DeclaredUser(), new, file)
                 new_keys += _compare(kind, name, new, keys)
-            (creations if old is None else updates).extend(_compare(kind, name, old, new))
+            # A new LDAP mapping applies immediately, so an Allow must not come before a Deny.
+            is_unused = old is None and not (isinstance(new, DeclaredGroup) and new.ldap_dn)
+            (creations if is_unused else updates).extend(_compare(kind, name, old, new))
     steps = sum(len(entry.steps) for entry in updates)
     if steps > MAX_APPLY_STEPS or len(_encode(updates)) > MAX_APPLY_BYTES:
         raise ConfigError(

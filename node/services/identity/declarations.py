@@ -2,12 +2,13 @@
 
 A field that is None is left unchanged, and a list or table replaces the existing one. Unknown fields are refused, by
 the command and by the node, so that a version that lacks a restriction cannot drop it. For the same
-reason, the keys of OpenID users are left out.
+reason, the keys of OpenID and LDAP users are left out.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
@@ -20,6 +21,7 @@ from node.base.limits import MIB
 MAX_APPLY_BYTES = 2 * MIB
 MAX_APPLY_STEPS = 2_000
 KINDS = ("policies", "groups", "users")  # each refers only to earlier ones
+MAPPING_NAME = re.compile(r"ldap-(user|group)-[0-9a-f]{32}")  # of a group with an `ldap_dn`
 
 Document = dict[str, Any]
 _TagName = Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
@@ -49,13 +51,19 @@ class DeclaredPolicy(_Strict):
     path: str | None = None
 
 
-class DeclaredGroup(_Strict):
+class DeclaredHolder(_Strict):
     path: str | None = None
     policies: list[str] | None = None
     inline_policies: dict[str, Document] | None = None
 
 
-class DeclaredUser(DeclaredGroup):
+class DeclaredGroup(DeclaredHolder):
+    """With `ldap_dn`, it holds the policies of that LDAP user or group, and its name is derived from the DN."""
+
+    ldap_dn: str = ""
+
+
+class DeclaredUser(DeclaredHolder):
     """A user. Keys that are not listed are kept."""
 
     enabled: bool = True
@@ -94,7 +102,10 @@ def _declare_policy(policy: Policy) -> DeclaredPolicy:
 
 def _declare_group(group: Group) -> DeclaredGroup:
     return DeclaredGroup(
-        path=group.path, policies=list(group.policies), inline_policies=_declare_inline(group)
+        path=group.path,
+        policies=list(group.policies),
+        inline_policies=_declare_inline(group),
+        ldap_dn=group.ldap_dn,
     )
 
 

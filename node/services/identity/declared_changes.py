@@ -15,10 +15,13 @@ from msgspec.structs import replace
 from iam import directory as ops
 from iam import policies
 from iam.errors import DirectoryError
-from iam.model import AccessKey, Directory, KeyStatus, Policy
+from iam.ldap_mappings import MappingKind, derive_mapping_name, ensure_mapping
+from iam.model import ACCOUNT_ID, AccessKey, Directory, KeyStatus, Policy
 from node.services.identity.declarations import (
+    MAPPING_NAME,
     Declaration,
     DeclaredGroup,
+    DeclaredHolder,
     DeclaredKey,
     DeclaredPolicy,
     DeclaredUser,
@@ -73,6 +76,15 @@ def _group_steps(
     name: str, old: DeclaredGroup | None, new: DeclaredGroup, now_s: float
 ) -> Iterator[Step]:
     group, path = {"GroupName": name}, new.path or "/"
+    mapping = _check_mapping(name, old, new)
+    is_emptied = mapping is not None and _is_emptied(old or DeclaredGroup(), new)
+    if old is None and mapping is not None:
+        if is_emptied:
+            return
+        create = partial(_add_mapping, kind=mapping, dn=new.ldap_dn, now_s=now_s)
+        text = f"create group {name} for the LDAP {mapping} {new.ldap_dn}"
+        yield Step(text, ("CreateGroup",), group | {"Path": "/"}, create)
+        old = DeclaredGroup(path="/", ldap_dn=new.ldap_dn)
     if old is None:
         add = partial(ops.add_group, name=name, now_s=now_s, path=path)
         yield Step(f"create group {name}", ("CreateGroup",), group | {"Path": path}, add)
@@ -80,9 +92,43 @@ def _group_steps(
         move = partial(ops.change_group, name=name, new=name, path=path)
         yield Step(f"set path of group {name}", ("UpdateGroup",), group | {"NewPath": path}, move)
     yield from _holder_steps("Group", name, old or DeclaredGroup(), new)
+    if is_emptied:
+        remove = partial(ops.remove_group, name=name)
+        yield Step(f"delete the empty group {name}", ("DeleteGroup",), group, remove)
 
 
-def _holder_steps(kind: str, name: str, old: DeclaredGroup, new: DeclaredGroup) -> Iterator[Step]:
+def _check_mapping(name: str, old: DeclaredGroup | None, new: DeclaredGroup) -> MappingKind | None:
+    """Returns the kind if the group is an LDAP mapping. An ordinary group in its place would apply to no user."""
+    dn = new.ldap_dn or (old.ldap_dn if old else "")
+    if not dn:
+        if old is None and MAPPING_NAME.fullmatch(name):
+            raise DirectoryError("group", name, f"the group {name} needs an ldap_dn")
+        return None
+    if old is not None and not old.ldap_dn:
+        raise DirectoryError(
+            "group", name, f"the group {name} exists without an ldap_dn; delete it"
+        )
+    kinds = {derive_mapping_name(kind, dn): kind for kind in MappingKind}
+    if name not in kinds:
+        raise DirectoryError(
+            "group", name, f"the group with the ldap_dn {dn} must be named {' or '.join(kinds)}"
+        )
+    return kinds[name]
+
+
+def _is_emptied(old: DeclaredGroup, new: DeclaredGroup) -> bool:
+    managed = old.policies if new.policies is None else new.policies
+    inline = old.inline_policies if new.inline_policies is None else new.inline_policies
+    return not (managed or inline)
+
+
+def _add_mapping(directory: Directory, kind: MappingKind, dn: str, now_s: float) -> Directory:
+    if directory.account != ACCOUNT_ID:
+        raise DirectoryError("group", dn, "LDAP users and groups belong to the default account")
+    return ensure_mapping(directory, kind, dn, now_s)
+
+
+def _holder_steps(kind: str, name: str, old: DeclaredHolder, new: DeclaredHolder) -> Iterator[Step]:
     """Removes before it adds, so that a holder at its limit can exchange a policy."""
     holder, title = {kind.lower(): name}, name if kind == "User" else f"group {name}"
 

@@ -14,7 +14,8 @@ _END_OF_YEAR_9999_S = 253_402_300_799  # later times cannot be formatted as date
 class User(ApiModel):
     """An IAM user. Lists that the caller may not read are None. `canonical_id` identifies the user in ACLs.
 
-    `person` names the OpenID user whose access keys it holds, if any.
+    `person` names the OpenID or LDAP user whose access keys it holds, if any. An LDAP user has an `ldap_dn`, and is
+    `ldap_revoked` while the LDAP server has removed or disabled them.
     """
 
     name: str
@@ -26,16 +27,42 @@ class User(ApiModel):
     created_s: float
     canonical_id: str
     person: str = ""
+    ldap_dn: str = ""
+    ldap_revoked: bool = False
 
 
 class Group(ApiModel):
-    """An IAM group. Lists that the caller may not read are None."""
+    """An IAM group. Lists that the caller may not read are None.
+
+    With an `ldap_dn`, it holds the policies of that LDAP "user" or "group" (`ldap_kind`), and cannot have members.
+    """
 
     name: str
     created_s: float
     members: tuple[str, ...] | None
     policies: tuple[str, ...] | None
     inline_policies: tuple[str, ...] | None = None
+    ldap_dn: str = ""
+    ldap_kind: str = ""
+
+
+class LdapEntry(ApiModel):
+    dn: str
+
+
+class LdapMapping(ApiModel):
+    """The managed policies of an LDAP "user" or "group". `group` is the IAM group that stores them."""
+
+    kind: str
+    dn: str
+    policies: tuple[str, ...]
+    group: str
+
+
+class LdapPolicies(LdapEntry):
+    """The mappings that apply to an entry, without those that the caller may not read."""
+
+    mappings: tuple[LdapMapping, ...]
 
 
 class Groups(ApiModel):

@@ -17,6 +17,7 @@ from node.api.admin.access_control import AccessControl
 from node.api.admin.models.base import ApiModel
 from node.api.admin.routes.identities import describe_user
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.iam.key_expiry import get_shown_expiry
 from node.api.iam.local_client import AuthorizedDirectory
 from node.api.s3.authorization.principal_ids import POLICY
 from node.base import limits
@@ -219,7 +220,7 @@ def _describe_keys(allowed: AuthorizedDirectory, user: User) -> list[KeyOverview
         granted = bucket_keys.find_bucket_access(allowed.directory, user)
     rows = []
     for key in user.access_keys:
-        expires_s, policies = allowed.get_key_expiry(user, key), shown.policies
+        expires_s, policies = get_shown_expiry(allowed, user, key), shown.policies
         if policies is not None and key.provider:
             policies += allowed.list_sign_in_policies(user, key)
         rows.append(

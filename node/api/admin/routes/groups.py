@@ -7,6 +7,7 @@ import json
 from fastapi import APIRouter, Request
 
 from iam import directory as directories
+from iam.ldap_mappings import get_mapping_kind
 from iam.model import Group as StoredGroup
 from iam.model import Role as StoredRole
 from node.api.admin import models
@@ -31,6 +32,8 @@ def describe_group(allowed: AuthorizedDirectory, group: StoredGroup) -> models.G
         members=group.members if sees_members else None,
         policies=group.policies if sees_policies else None,
         inline_policies=list_inline_policy_names(allowed, "Group", group),
+        ldap_dn=group.ldap_dn,
+        ldap_kind=get_mapping_kind(group).value if group.ldap_dn else "",
     )
 
 

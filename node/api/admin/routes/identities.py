@@ -15,15 +15,21 @@ import msgspec
 from fastapi import APIRouter, Request
 
 from iam import directory as directories
+from iam import ldap_users
 from iam import policies as policy_changes
 from iam.errors import NoSuchAccessKey, PolicyExists
+from iam.ldap_mappings import get_mapping_kind, remove_if_empty
 from iam.model import AccessKey, Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
+from iam.session import LDAP
 from iam.tables import Table
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
 from node.api.admin.routes.declarations import add_declaration_routes
+from node.api.admin.routes.ldap import add_ldap_routes
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.iam import ldap_mappings
+from node.api.iam.key_expiry import get_shown_expiry
 from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 from node.base.errors import CodedError
@@ -40,6 +46,7 @@ def add_identity_routes(router: APIRouter, services: RouteServices, access: Acce
     _add_access_key_routes(router, services, access)
     _add_policy_routes(router, access)
     _add_identity_import_routes(router, access)
+    add_ldap_routes(router, services, access)
     add_declaration_routes(router, services, access)
 
 
@@ -59,6 +66,7 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
     sees_keys = allowed.is_allowed("iam:ListAccessKeys", UserName=user.name)
     sees_groups = allowed.is_allowed("iam:ListGroupsForUser", UserName=user.name)
     groups = allowed.directory.list_group_names(user.name)
+    record = user.find_sign_in(LDAP)
     return models.User(
         name=user.name,
         enabled=user.enabled,
@@ -69,6 +77,8 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
         created_s=user.created_s,
         canonical_id=canonical_id(allowed.directory.owner or user.stable_name),
         person=user.sign_ins[-1].name if user.sign_ins else "",
+        ldap_dn="" if record is None else ldap_users.get_dn(record),
+        ldap_revoked=record is not None and record.is_revoked,
     )
 
 
@@ -176,7 +186,15 @@ def add_policy_attachment_routes(router: APIRouter, access: AccessControl, kind:
     async def detach_policy(request: Request, name: str, policy: str) -> None:
         given = {f"{title}Name": name, "PolicyName": policy}
         allowed = await access.authorize_iam_action(request, f"iam:Detach{title}Policy", **given)
-        await allowed.update(lambda old: policy_changes.detach(old, policy, **{kind: name}))
+
+        def detach(directory: Directory) -> Directory:
+            directory = policy_changes.detach(directory, policy, **{kind: name})
+            group = directory.groups_without_members[name] if kind == "group" else None
+            if group is None or not group.ldap_dn:
+                return directory
+            return remove_if_empty(directory, get_mapping_kind(group), group.ldap_dn)
+
+        await allowed.update(detach)
 
 
 # ---- access keys ------------------------------------------------------------------------------------
@@ -185,7 +203,7 @@ async def describe_access_keys(
 ) -> models.AccessKeyList:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
     stored, user = allowed.list_access_keys(name), allowed.directory.user_index.get(name)
-    expiries = {key.id: allowed.get_key_expiry(user, key) for key in stored if user}
+    expiries = {key.id: get_shown_expiry(allowed, user, key) for key in stored if user}
     keys = [key.id for key in stored]
     uses = await services.identity.key_usage.read_last_used(keys, deadline=deadline)
 
@@ -243,7 +261,7 @@ def _add_access_key_routes(
         )
         key = _build_access_key(allowed, new)
         changed = await allowed.update(lambda old: allowed.with_access_key(old, name, key))
-        expires_s = allowed.get_key_expiry(*changed.key_index[key.id])
+        expires_s = get_shown_expiry(allowed, *changed.key_index[key.id])
         return _describe_new_key(msgspec.structs.replace(key, expires_s=expires_s))
 
     @router.patch("/users/{name}/keys/{access_key:path}", status_code=204)
@@ -312,7 +330,7 @@ def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
     @router.delete("/policies/{name}", status_code=204)
     async def delete_policy(request: Request, name: str) -> None:
         allowed = await access.authorize_iam_action(request, "iam:DeletePolicy", PolicyName=name)
-        await allowed.update(lambda directory: policy_changes.remove_policy(directory, name))
+        await allowed.update(lambda old: ldap_mappings.remove_policy(allowed, old, name))
 
 
 # ---- import from MinIO and RustFS -------------------------------------------------------------------

@@ -9,12 +9,13 @@ from itertools import islice
 from typing import Any
 
 from fastapi import Request
-from fastapi.responses import Response
+from fastapi.responses import RedirectResponse, Response
 
 from iam import bucket_keys
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
 from iam.model import Holder, canonical_id
 from iam.rows import ATTACHED
+from iam.session import LDAP
 from iam.tables import Table
 from node.api.admin.access_control import Requester
 from node.api.admin.routes.groups import describe_group, describe_role
@@ -37,6 +38,7 @@ from node.api.console.pages.rendering import (
 from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 from node.base.errors import CodedError
+from node.services.identity.declarations import MAPPING_NAME
 
 NAVIGATION = (
     MenuEntry(
@@ -186,8 +188,16 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
         max_age_s = services.settings.openid_max_age_s
         shown_s = max_age_s if math.isfinite(max_age_s) else 0
+        sign_in = caller.principal.sign_in
+        is_ldap = sign_in is not None and sign_in.provider == LDAP
         return pages.render(
-            request, "keys.html", requester, controls=controls, keys=keys, max_age_s=shown_s
+            request,
+            "keys.html",
+            requester,
+            controls=controls,
+            keys=keys,
+            max_age_s=shown_s,
+            is_ldap=is_ldap,
         )
 
     # ---- users ----
@@ -238,6 +248,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def group(request: Request, name: str) -> Response:
         requester, allowed, controls = await authorize(request, "iam:GetGroup", GroupName=name)
         found = allowed.directory.group_index.get(name)
+        if found is None and MAPPING_NAME.fullmatch(name):  # it went with its last policy
+            return RedirectResponse("/groups", status_code=303)
         if found is None:
             raise NoSuchGroup(name)
         users = controls.list_choices("ListUsers", allowed.directory.user_index)

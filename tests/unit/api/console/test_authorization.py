@@ -98,6 +98,8 @@ def request_for(method: str, path: str) -> dict[str, Any]:
         arguments["params"] = {"key": "a"}
     elif path == "/api/permissions":
         arguments["params"] = {"bucket": "photos", "operation": "PutObject"}
+    elif "/ldap/" in path:
+        arguments["params"] = {"kind": "user", "name": "ann"}
     elif path.endswith("/zip"):
         arguments["data"] = {"chosen": json.dumps({"keys": ["a"]})}
     elif method in ("POST", "PUT", "PATCH"):
@@ -267,6 +269,7 @@ async def test_account_owner_sees_only_users_of_their_account(console: Console) 
 
 # ---- the action that each route authorizes --------------------------------------------------------------
 IAM = "arn:aws:iam::000000000000:"
+ANY_LDAP_USER = IAM + "group/ldap-user-*"
 ANN, MORE = "arn:aws:iam::000000000000:user/ann", "arn:aws:iam::000000000000:policy/more"
 OWN, PHOTOS = "arn:aws:iam::aws:policy/readwrite", "arn:aws:s3:::photos"
 ACTIONS = {
@@ -330,6 +333,9 @@ ACTIONS = {
     "GET /groups/{name}": ("iam:GetGroup", IAM + "group/ann"),
     "GET /roles": ("iam:ListRoles", "*"),
     "GET /roles/{name}": ("iam:GetRole", IAM + "role/ann"),
+    "GET /admin/v1/ldap/policies": ("iam:ListAttachedGroupPolicies", ANY_LDAP_USER),
+    "PUT /admin/v1/ldap/policies/{policy}": ("iam:AttachGroupPolicy", ANY_LDAP_USER),
+    "DELETE /admin/v1/ldap/policies/{policy}": ("iam:DetachGroupPolicy", ANY_LDAP_USER),
     "GET /policies": ("iam:ListPolicies", "*"),
     "GET /policies/edit": ("iam:ListPolicies", "*"),
     "GET /accounts": ("organizations:ListAccounts", "*"),
