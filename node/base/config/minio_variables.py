@@ -17,6 +17,7 @@ from node.base.config.console_url import parse_console_url
 from node.base.config.declarations import BY_NAME, OPTIONS
 from node.base.config.env_files import read_env_file
 from node.base.config.minio_brokers import UNNAMED_TARGET, take_minio_brokers
+from node.base.config.minio_ldap import take_minio_ldap
 from node.base.config.openid_providers import take_minio_providers
 from node.base.config.parsers import is_domain_name
 from node.base.config.redaction import describe_secret_file
@@ -155,6 +156,8 @@ def translate_minio_variables(
         result.values["event_brokers"] = (brokers, BROKERS_ORIGIN)
     if providers := take_minio_providers(unread, result.problems, result.warnings):
         result.values["openid_providers"] = (providers, "environment MINIO_IDENTITY_OPENID_*")
+    if ldap := take_minio_ldap(unread, result.warnings):
+        result.values["ldap"] = (ldap, "environment MINIO_IDENTITY_LDAP_*")
     for name, value in sorted(unread.items()):
         if name not in _ARGUMENTS and not _WITHOUT_EFFECT.fullmatch(f"{name}={value}"):
             _report_unsupported(name, configured, result)

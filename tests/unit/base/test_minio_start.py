@@ -147,7 +147,7 @@ def test_an_audit_log_of_holdfast_replaces_minios():
 
 
 def test_every_unsupported_variable_is_named_without_its_value():
-    names = ["MINIO_IDENTITY_LDAP_SERVER_ADDR", "MINIO_NOTIFY_NSQ_ENABLE", "MINIO_TYPO"]
+    names = ["MINIO_IDENTITY_PLUGIN_URL", "MINIO_NOTIFY_NSQ_ENABLE", "MINIO_TYPO"]
     harmless = {
         "MINIO_UPDATE": "off",
         "MINIO_KMS_AUTO_ENCRYPTION": "off",

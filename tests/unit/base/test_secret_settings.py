@@ -60,6 +60,13 @@ MINIO_GROUPS = {
         "MINIO_NOTIFY_AMQP_URL": "amqp://127.0.0.1",
         "MINIO_NOTIFY_AMQP_EXCHANGE": "events",
     },
+    "ldap": {
+        "MINIO_IDENTITY_LDAP_SERVER_ADDR": "127.0.0.1",
+        "MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN": "cn=lookup",
+        "MINIO_IDENTITY_LDAP_LOOKUP_BIND_PASSWORD": "secret",
+        "MINIO_IDENTITY_LDAP_USER_DN_SEARCH_BASE_DN": "ou=people",
+        "MINIO_IDENTITY_LDAP_USER_DN_SEARCH_FILTER": "(uid=%s)",
+    },
     "openid_providers": {
         "MINIO_IDENTITY_OPENID_ENABLE": "on",
         "MINIO_IDENTITY_OPENID_CONFIG_URL": "http://127.0.0.1",
