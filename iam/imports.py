@@ -8,7 +8,6 @@ conflict for the operator to resolve, so that no user receives permissions meant
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -29,8 +28,6 @@ from .directory import (
 )
 from .errors import IamError, MalformedPolicy
 from .foreign_policies import (
-    ALL_OF_MINIO,
-    ALL_OF_S3,
     GENERAL_DIFFERENCES,
     are_equivalent,
     encode_native_policy,
@@ -38,6 +35,7 @@ from .foreign_policies import (
     translate_policy,
 )
 from .legacy_translation import reproduce_legacy_translation
+from .minio_built_in_policies import is_restricted, is_unchanged_built_in_policy
 from .model import (
     BUILT_IN_POLICIES,
     ROOT,
@@ -60,7 +58,6 @@ _MINIO_BUILT_IN = frozenset({"consoleAdmin", "diagnostics", "readonly", "readwri
 _ADMIN_POLICY = "admin"
 SAME = {"consoleAdmin": _ADMIN_POLICY}
 _PREFIX = "minio-"  # for an imported policy whose name a different built-in policy has
-_EQUIVALENT = {"consoleAdmin": (ALL_OF_MINIO, ALL_OF_MINIO[::2]), "readwrite": ((ALL_OF_S3,),)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +100,8 @@ class IamExport:
     groups_have: Mapping[str, tuple[str, ...]]
     others: tuple[str, ...] = ()  # LDAP or OpenID principals that have policies but are not users
     ours: bool = False  # exported by Holdfast, so its policies need no translation
+    # The policy names by "user" or "group" and DN, for `iam.ldap_imports`.
+    ldap_mappings: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
 
 
 class ImportStep(NamedTuple):
@@ -132,6 +131,7 @@ class ImportPlan:
     differences: tuple[str, ...] = ()  # what MinIO allows and Holdfast refuses
     surplus: tuple[str, ...] = ()  # permissions that existing users have here but not on the source
     outdated: tuple[OutdatedPolicy, ...] = ()
+    policy_names: Mapping[str, str] = field(default_factory=dict)  # here, by the name there
 
     @property
     def steps(self) -> tuple[ImportStep, ...]:
@@ -168,17 +168,12 @@ def plan_import_in_steps(
         differences=(*planner.differences, *(() if export.ours else GENERAL_DIFFERENCES)),
         surplus=tuple(planner.surplus),
         outdated=tuple(planner.outdated),
+        policy_names=planner.local_names,
     )
 
 
 def get_imported_policy_name(name: str) -> str:
     return _PREFIX + name if name in BUILT_IN_POLICIES or name in SAME else name
-
-
-def _is_restricted(document: Any) -> bool:
-    """Returns whether one of MinIO's built-in policies was edited to have a Deny, a condition or named resources."""
-    text = json.dumps(document)
-    return bool(re.search(r'"Deny"|"Condition": \{"|"arn:aws:s3:::(?!\*")', text))
 
 
 class _ImportPlanner:
@@ -194,7 +189,7 @@ class _ImportPlanner:
         self._groups = Overlay(directory.group_index)
         self._policies = Overlay(directory.custom_policy_index)
         self._new_keys = {root_key}
-        self._local_names: dict[str, str] = {}  # local name of each imported policy
+        self.local_names: dict[str, str] = {}  # local name of each imported policy
         self.steps: list[ImportStep] = []
         self.lost: list[str] = []
         self.conflicts: list[str] = []
@@ -250,15 +245,15 @@ class _ImportPlanner:
         }
         for name, document in export.policies.items():
             # The claim of an OpenID user can name a policy that is not attached.
-            if name in used or name not in _MINIO_BUILT_IN or _is_restricted(document):
+            if name in used or name not in _MINIO_BUILT_IN or is_restricted(document):
                 self._import_policy(name, document)
                 yield
         for name in sorted(used - export.policies.keys()):
             self.lost.append(f"the policy {name!r}, which is attached but not in the archive")
 
     def _import_policy(self, name: str, document: Any) -> None:
-        if _is_unchanged_built_in_policy(name, document):
-            self._local_names[name] = SAME.get(name, name)
+        if is_unchanged_built_in_policy(name, document):
+            self.local_names[name] = SAME.get(name, name)
             return
         try:
             text, lost = self._translate(document)
@@ -267,7 +262,7 @@ class _ImportPlanner:
             return
         built_in = BUILT_IN_POLICIES.get(name)
         if built_in and self._export.ours:
-            self._local_names[name] = name
+            self.local_names[name] = name
             return
         ours = get_imported_policy_name(name)
         if not self._passes_check(f"the policy {name!r}", lambda: check_policy_name(ours, text)):
@@ -277,7 +272,7 @@ class _ImportPlanner:
         self.differences += [
             f"the policy {name!r}: {each}" for each in list_minio_differences(text)
         ]
-        self._local_names[name] = ours
+        self.local_names[name] = ours
         existing = self._policies.get(ours)
         if existing is None:
             check_limit("policy", ours, len(self._policies), MAX_POLICIES)
@@ -296,7 +291,7 @@ class _ImportPlanner:
 
     def _map_policy_names(self, names: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(
-            dict.fromkeys(self._local_names[name] for name in names if name in self._local_names)
+            dict.fromkeys(self.local_names[name] for name in names if name in self.local_names)
         )
 
     def _may_contain_deny(self, policy: str) -> bool:
@@ -309,14 +304,14 @@ class _ImportPlanner:
         export = self._export
         for name, policies in export.attached.items():
             for policy in policies:
-                if policy not in self._local_names and self._may_contain_deny(policy):
+                if policy not in self.local_names and self._may_contain_deny(policy):
                     self._blocked[name] = f"the policy {policy!r} is not imported and may deny"
         for name, group in export.groups.items():
             reason = ""
             if not group.enabled:
                 reason = f"MinIO denies everything to the disabled group {name!r}"
             for policy in export.groups_have.get(name, ()):
-                is_imported = policy in self._local_names and IMPORTED_NAME.fullmatch(name)
+                is_imported = policy in self.local_names and IMPORTED_NAME.fullmatch(name)
                 if not is_imported and self._may_contain_deny(policy):
                     what = f"the policy {policy!r} of the group {name!r}"
                     reason = f"{what} is not imported and may deny"
@@ -577,19 +572,6 @@ def _is_same_group(existing: Group, exported: ForeignGroup, policies: tuple[str,
     if existing.policies or not policies:
         return {*existing.policies} == {*policies}
     return bool(existing.members) and {*existing.members} <= {*exported.members}
-
-
-def _is_unchanged_built_in_policy(name: str, document: Any) -> bool:
-    """MinIO lets administrators overwrite its built-in policies, so the name alone proves nothing."""
-    try:
-        return any(
-            are_equivalent(
-                translate_policy(document).text, translate_policy({"Statement": [*each]}).text
-            )
-            for each in _EQUIVALENT.get(name, ())
-        )
-    except MalformedPolicy:
-        return False
 
 
 # Former names, kept for code that imports them.

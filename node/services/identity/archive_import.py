@@ -8,7 +8,8 @@ from typing import Protocol
 
 from iam.errors import AuthError
 from iam.import_corrections import plan_corrections_in_steps
-from iam.imports import ImportPlan, ImportStep, OutdatedPolicy, plan_import_in_steps
+from iam.imports import ImportPlan, ImportStep, OutdatedPolicy
+from iam.ldap_imports import plan_import_with_ldap
 from iam.model import Directory
 from iam.row_map import Steps, run_steps
 from node.base.errors import CodedError
@@ -56,7 +57,7 @@ async def import_archive(
     export, problems = minio_archive.read_archive(archive)
 
     def planned(directory: Directory) -> Steps[ImportPlan]:
-        return plan_import_in_steps(directory, export, root, identities.root_key, identities.now_s)
+        return plan_import_with_ldap(directory, export, root, identities.root_key, identities.now_s)
 
     found = await _authorize_plan(identities, await run_in_steps(planned(identities.directory)))
     lost = (*problems, *found.lost)

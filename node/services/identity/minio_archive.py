@@ -18,13 +18,16 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from iam.canonical import format_iso_date
+from iam.distinguished_names import is_dn
 from iam.errors import DirectoryError
 from iam.foreign_policies import inherits_user_policy, render_built_in_policy
 from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
+from iam.ldap_mappings import MappingKind, get_mapping_kind
 from iam.model import (
     BUILT_IN_POLICIES,
     AccessKey,
     Directory,
+    Group,
     Holder,
     InlinePolicy,
     KeyStatus,
@@ -32,6 +35,7 @@ from iam.model import (
     User,
 )
 from iam.row_map import Steps
+from iam.session import LDAP
 from node.base.model.archives import InvalidArchive, unpack_archive
 from node.services.identity.portable_policies import describe_restricted_id, find_restricted_id
 
@@ -104,10 +108,10 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
         _decode_file(files, _OF_GROUPS, _AttachedPolicies),
     )
     groups = _decode_file(files, _GROUPS, _ArchivedGroup)
-    others = {
-        **_decode_file(files, _OF_OTHERS, _AttachedPolicies),
-        **of_users,
-    }.keys() - users.keys()
+    of_others = _decode_file(files, _OF_OTHERS, _AttachedPolicies)
+    others = {**of_others, **of_users}.keys() - users.keys()
+    # MinIO ignores a DN among the mappings of built-in users, so that is only reported.
+    of_ldap_groups = {name: each for name, each in of_groups.items() if name not in groups}
     found = IamExport(
         policies=_decode_file(files, _POLICIES, dict[str, Any]),
         users={
@@ -133,6 +137,12 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
         },
         others=tuple(sorted(others | (of_groups.keys() - groups.keys()))),
         ours=_HOLDFAST_MARKER in files,
+        ldap_mappings={
+            (kind, name): _parse_policy_names(each)
+            for kind, of in ((MappingKind.USER, of_others), (MappingKind.GROUP, of_ldap_groups))
+            for name, each in of.items()
+            if is_dn(name)
+        },
     )
     return found, tuple(problems)
 
@@ -214,19 +224,50 @@ def write_archive(directory: Directory) -> Steps[bytes]:
         policies[policy.name] = json.dumps(_export_document(policy.name, policy.document))
         yield
     for user in directory.user_index.iter_after():
+        yield
+        if _is_recreated_by_login(directory, user):
+            continue
         _export_attachments(policies, user, files[_OF_USERS])
         files[_USERS][user.name] = json.dumps(_export_user(user))
         for key in user.access_keys:
-            # The key of an OpenID user would lose its bounds.
+            # The key of an OpenID or LDAP user would lose its bounds.
             if not (_is_password(user, key) or key.provider):
                 files[_KEYS][key.id] = json.dumps(_export_access_key(user, key))
-        yield
     for group in directory.group_index.iter_after():
-        _export_attachments(policies, group, files[_OF_GROUPS])
-        described = {"version": 1, "status": "enabled", "members": group.members}
-        files[_GROUPS][group.name] = json.dumps(described)
+        if group.ldap_dn:
+            _export_ldap_mapping(files, directory, group)
+        else:
+            _export_attachments(policies, group, files[_OF_GROUPS])
+            described = {"version": 1, "status": "enabled", "members": group.members}
+            files[_GROUPS][group.name] = json.dumps(described)
         yield
     return (yield from _pack_json_objects(files))
+
+
+def _is_recreated_by_login(directory: Directory, user: User) -> bool:
+    """Returns whether this is an LDAP user to whom no administrator has given anything."""
+    if user.find_sign_in(LDAP) is None or not user.enabled:
+        return False
+    _require_exportable(user)
+    has_own_key = not all(key.provider for key in user.access_keys)
+    return not (
+        user.policies or user.inline or has_own_key or directory.list_group_names(user.name)
+    )
+
+
+def _export_ldap_mapping(
+    files: dict[str, dict[str, str]], directory: Directory, mapping: Group
+) -> None:
+    dn, is_group = mapping.ldap_dn, get_mapping_kind(mapping) is MappingKind.GROUP
+    if is_group and dn in directory.groups_without_members:
+        raise DirectoryError(
+            "group",
+            dn,
+            f"{dn!r} is also an LDAP group, which this archive format cannot tell apart: rename the group",
+        )
+    _export_attachments(
+        files[_POLICIES], mapping, files[_OF_GROUPS if is_group else _OF_OTHERS], dn
+    )
 
 
 def _pack_json_objects(files: dict[str, dict[str, str]]) -> Steps[bytes]:
@@ -246,12 +287,14 @@ def _reformat_json(text: str) -> str:
     return json.dumps(json.loads(text))
 
 
-def _export_attachments(policies: dict[str, str], holder: Holder, mapping: dict[str, str]) -> None:
+def _export_attachments(
+    policies: dict[str, str], holder: Holder, mapping: dict[str, str], dn: str = ""
+) -> None:
     _require_exportable(holder)
     attached = dict.fromkeys(_MINIO_POLICY_NAMES.get(each, each) for each in holder.policies)
     names = [*attached, *(_export_inline_policy(policies, holder, each) for each in holder.inline)]
     if names:
-        mapping[holder.name] = json.dumps({"version": 1, "policy": ",".join(names)})
+        mapping[dn or holder.name] = json.dumps({"version": 1, "policy": ",".join(names)})
     for name in attached:
         if name not in policies:
             found = BUILT_IN_POLICIES[SAME.get(name, name)]

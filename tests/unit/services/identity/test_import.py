@@ -484,10 +484,10 @@ async def test_import_is_atomic() -> None:
     assert "secret" not in dry.text
     assert (await console.signed("GET", "/admin/v1/users")).json()["users"] == []
     lossy = iam_export()
-    lossy["stsuser_mappings"] = {"uid=eva": {"policy": "readwrite"}}
+    lossy["stsuser_mappings"] = {"custom:eva": {"policy": "readwrite"}}
     refused = await sent(console, iam_archive(lossy))
     assert (refused.status_code, refused.json()["code"]) == (409, "ImportRefused")
-    assert "uid=eva" in refused.json()["message"]
+    assert "custom:eva" in refused.json()["message"]
     assert (await console.signed("GET", "/admin/v1/users")).json()["users"] == []
     assert (await sent(console, iam_archive(lossy), partial="true")).json()["done"] == dry.json()[
         "done"
