@@ -13,10 +13,12 @@ from functools import partial
 import msgspec
 
 from iam.entities import ROOT
+from iam.errors import NodesTooOld
 from iam.model import Directory
 from node.api.http.asgi import Scope
 from node.api.s3.imported_settings import UnsupportedSetting
 from node.api.s3.types import S3Services
+from node.base.config.feature_levels import LDAP_USERS
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.errors import ClientError, NoSuchBucket, Unavailable
 from node.base.limits import MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
@@ -82,12 +84,22 @@ class Takeover:
 
     async def _import_identities(self, stored: StoredIdentities) -> Sequence[str]:
         identity, lost = self._services.identity, list[str]()
+        try:
+            identity.replica.committer.require_feature_level(LDAP_USERS)
+            stores_ldap = True
+        except NodesTooOld:
+            stores_ldap = False
 
         def add(directory: Directory) -> Directory:
             now_s = self._services.clock.now()
             try:
                 directory, lost[:] = add_identities(
-                    directory, stored, identity.sign_on, self._root.name, now_s
+                    directory,
+                    stored,
+                    identity.sign_on,
+                    self._root.name,
+                    now_s,
+                    stores_ldap=stores_ldap,
                 )
             except UnreadableSetting as error:  # MinIO has run since an interrupted import
                 raise Unavailable(f"{error}; rename {BESIDE_MINIO} in each folder") from None

@@ -17,6 +17,7 @@ import msgspec
 from iam.model import Directory
 from node.app.launch.folder_threads import INSPECTION_TIMEOUT_S, run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
+from node.base.config.openid_providers import DEFAULT_NAME
 from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
@@ -44,6 +45,11 @@ _LARGEST_DEFAULT_PARITY = 4  # of MinIO
 _STORED_PARITY = "storage_class standard"
 _STORED_ORIGINS = "api cors_allow_origin"
 _STORED_REGIONS = ("site region", "region name")
+_STORED_LDAP, _STORED_OPENID = "identity_ldap", "identity_openid"
+_WITHOUT_LDAP = (
+    "the access of LDAP users: their policies and access keys have no effect until you set "
+    "MINIO_IDENTITY_LDAP_* or HOLDFAST_LDAP"
+)
 # The stored settings that a variable can replace. None has a secret value.
 _VARIABLES = {
     _STORED_ORIGINS: "MINIO_API_CORS_ALLOW_ORIGIN",
@@ -126,19 +132,23 @@ def _check_first_start(
     if len(pools) > len({drive.format.xl.sets for drive in installation.drives.values()}):
         raise UnreadableSetting(f"its MinIO ran on {' '.join(pools)}. Name all of these pools")
     stamps = take_stamps(installation.drives.values())
-    identities = read_identities(installation, settings.root_user)
-    add_identities(Directory(), identities, NO_PROVIDERS, settings.root_user, 0)  # finds collisions
     try:
         server = stored_settings.read_server_settings(installation)
         changed, notes = stored_settings.list_changed_settings(server), []
     except UnreadableSetting as error:
-        changed, notes = {}, [f"{SERVER_SETTING}s, because {error}"]
+        server, changed, notes = {}, {}, [f"{SERVER_SETTING}s, because {error}"]
+    has_ldap = settings.ldap is not None or _STORED_LDAP in changed
+    identities = read_identities(installation, settings.root_user, has_ldap=has_ldap)
+    empty = Directory.from_rows(Directory().rows)  # a view, whose changes do not copy all entities
+    add_identities(empty, identities, NO_PROVIDERS, settings.root_user, 0)  # finds collisions
+    if identities.export.ldap_mappings or identities.ldap_keys:
+        notes.append(_WITHOUT_LDAP)
     stored = re.fullmatch(r"EC:(\d+)", changed.get(_STORED_PARITY, ""))
     largest = min(size for size, _ in installation.sets) // 2
     parity = min(max(int(stored[1]), 1) if stored else _LARGEST_DEFAULT_PARITY, largest)
     if stored and int(stored[1]) == parity:
         del changed[_STORED_PARITY]
-    notes += _describe_server_settings(changed)
+    notes += _describe_server_settings(changed, server)
     state = TakeoverState(
         revision=earlier.revision if earlier else 0,
         deployment_id=deployments.pop(),
@@ -148,13 +158,18 @@ def _check_first_start(
     return TakeoverLaunch(folders, state, identities, parity)
 
 
-def _describe_server_settings(changed: Mapping[str, str]) -> Iterator[str]:
+def _describe_server_settings(
+    changed: Mapping[str, str], server: Mapping[str, Mapping[str, str]]
+) -> Iterator[str]:
     for name, value in changed.items():
         remedy = f": set {_VARIABLES[name]}={shlex.quote(value)}" if name in _VARIABLES else ""
         if stored_settings.name_event_target(name):
             subsystem, _, target = name.partition(":")
             variables = f"MINIO_{subsystem.upper()}_*{target and '_'}{target}"
             remedy = f": its events wait until you set {variables}"
+        elif name.partition(":")[0] in (_STORED_LDAP, _STORED_OPENID):
+            variables = " ".join(stored_settings.list_variables(name, server[name]))
+            remedy = f": its users have no access until you set {variables}"
         yield f"{SERVER_SETTING} {name}{remedy}"
 
 
@@ -163,7 +178,13 @@ def _drop_replaced_settings(notes: Iterable[str], settings: Settings) -> tuple[s
     replaced = [] if settings.any_region else [*_STORED_REGIONS]
     if settings.cors_origins != ("*",):
         replaced.append(_STORED_ORIGINS)
-    prefixes = tuple(f"{SERVER_SETTING} {name}:" for name in replaced)
+    replaced += (
+        f"{_STORED_OPENID}:{name}".removesuffix(f":{DEFAULT_NAME}")
+        for name in settings.openid_providers
+    )
+    prefixes = tuple(f"{SERVER_SETTING} {name}: " for name in replaced)
+    if settings.ldap is not None:
+        prefixes += (f"{SERVER_SETTING} {_STORED_LDAP}: ", _WITHOUT_LDAP)
     return tuple(
         note
         for note in notes

@@ -8,24 +8,36 @@ from collections.abc import Sequence
 from iam import directory as ops
 from iam import own_keys
 from iam.errors import AuthError, IamError, LimitExceeded
-from iam.foreign_policies import translate_policy
-from iam.imports import plan_import
-from iam.model import AccessKey, Directory, KeyStatus
+from iam.imports import plan_import_in_steps
+from iam.ldap_imports import plan_import_with_ldap
+from iam.model import Directory
+from iam.row_map import run_steps
+from node.base.config.feature_levels import LDAP_USERS
 from node.base.config.openid_providers import SignOnProvider
-from node.migration.minio_drives.stored_identities import SignOnKey, StoredIdentities
+from node.migration.minio_drives.ldap_key_import import add_ldap_keys, describe_lost_key
+from node.migration.minio_drives.stored_identities import (
+    SignOnKey,
+    StoredIdentities,
+    build_access_key,
+)
 from node.migration.minio_drives.stored_settings import UnreadableSetting
 from node.services.identity import openid
 from node.services.identity.sign_on import SignOnRules
 
 
 def add_identities(
-    directory: Directory, stored: StoredIdentities, rules: SignOnRules, root_user: str, now_s: float
+    directory: Directory,
+    stored: StoredIdentities,
+    rules: SignOnRules,
+    root_user: str,
+    now_s: float,
+    *,
+    stores_ldap: bool = True,
 ) -> tuple[Directory, Sequence[str]]:
     """Returns the directory, and what could not be added. Raises UnreadableSetting at a collision or a limit."""
+    planned = plan_import_with_ldap if stores_ldap else plan_import_in_steps
     try:
-        plan = plan_import(
-            directory, stored.export, root=stored.root_holder, root_key=root_user, now_s=now_s
-        )
+        plan = run_steps(planned(directory, stored.export, stored.root_holder, root_user, now_s))
     except LimitExceeded as error:
         raise UnreadableSetting(str(error)) from None
     if plan.conflicts:
@@ -46,7 +58,18 @@ def add_identities(
                 directory = _add_sign_on_key(directory, name, each, rules, now_s)
         except IamError as error:
             lost.append(f"the access key {name!r} of an OpenID user: {error}")
-    return directory, lost
+    if stored.ignored_users:
+        lost.append(
+            f"the access of the built-in users ({stored.ignored_users}), who are disabled here because MinIO denies "
+            "them everything while it uses LDAP: enable those that you need with `mc admin user enable`"
+        )
+    if stores_ldap:
+        directory, lost_keys = add_ldap_keys(directory, stored.ldap_keys, now_s)
+        return directory, lost + lost_keys
+    reason = f"this needs feature level {LDAP_USERS}"
+    if stored.export.ldap_mappings:
+        lost.append(f"the policies of all LDAP users and groups: {reason}")
+    return directory, lost + [describe_lost_key(name, reason) for name in stored.ldap_keys]
 
 
 def _add_sign_on_key(
@@ -63,22 +86,8 @@ def _add_sign_on_key(
     if sign_in.user != key.owner:
         raise AuthError("AccessDenied", "it belongs to another user than its claims name")
     directory = own_keys.record_sign_in(directory, sign_in, rules.max_age_s)
-    return ops.add_access_key(
-        directory,
-        key.owner,
-        AccessKey(
-            id=name,
-            secret=key.secret,
-            status=KeyStatus.ACTIVE if key.enabled else KeyStatus.INACTIVE,
-            created_s=now_s,
-            policy="" if key.policy is None else translate_policy(key.policy).text,
-            expires_s=key.expires_s,
-            title=key.title,
-            description=key.description,
-            provider=provider.id,
-        ),
-        is_imported=True,
-    )
+    new = build_access_key(name, key, provider.id, now_s)
+    return ops.add_access_key(directory, key.owner, new, is_imported=True)
 
 
 def _get_issue_time(stored: SignOnKey) -> float:

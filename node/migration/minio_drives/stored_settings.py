@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -147,6 +148,18 @@ def list_changed_settings(settings: Mapping[str, Mapping[str, str]]) -> dict[str
                 and key != "comment"
             ):
                 found[f"{name} {key}"] = value
+    return found
+
+
+def list_variables(setting: str, values: Mapping[str, str]) -> list[str]:
+    """Returns the assignments that replace a stored identity provider, with … for what may be secret."""
+    subsystem, _, target = setting.partition(":")
+    found = []
+    for key, value in values.items():
+        if value not in _UNSET and key not in ("enable", "comment"):
+            is_secret = key.endswith(("password", "secret")) or ("://" in value and "@" in value)
+            name = f"MINIO_{subsystem}_{key}".upper() + (target and f"_{target}")
+            found.append(f"{name}={'…' if is_secret else shlex.quote(value)}")
     return found
 
 
