@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from iam.entities import DirectoryDocument
 from iam.errors import DirectoryError
 from iam.imports import plan_import
+from iam.ldap_mappings import MappingKind, derive_mapping_name
 from iam.model import AccessKey, Directory, Group, InlinePolicy, KeyStatus, Policy, User
 from iam.row_map import run_steps
 from node.services.identity import minio_archive
@@ -43,7 +44,7 @@ USER = User(
 # A field belongs here only if losing it cannot give anybody a right.
 NOT_EXPORTED = {
     User: "made_as sign_ins",
-    Group: "made_as",
+    Group: "made_as ldap_dn",  # a mapping has no members, so it has its own round trip below
     AccessKey: "provider",  # such a key is left out
     Policy: "built_in description number newest changed_s others tags",
     DirectoryDocument: "version master_keys roles providers account owner accounts mfa_devices alias",
@@ -87,6 +88,16 @@ def test_declarations_keep_every_field(exists):
             target = step.apply(target)
         assert not list(list_steps(entity.name, declare_entity(target, kind, entity.name), wanted))
     assert {kind: getattr(target, kind) for kind in CONTENTS} == CONTENTS
+
+
+def test_declarations_keep_an_ldap_mapping():
+    dn = "cn=staff,dc=example,dc=com"
+    name = derive_mapping_name(MappingKind.GROUP, dn)
+    mapping = replace(GROUP, name=name, members=(), ldap_dn=dn)
+    source, target = Directory(policies=(POLICY,), groups=(mapping,)), Directory(policies=(POLICY,))
+    for step in list_steps(name, None, declare_entity(source, "groups", name), 1):
+        target = step.apply(target)
+    assert target.groups == (mapping,)
 
 
 def through_archive(source, target=None):
