@@ -43,7 +43,7 @@ from .evaluate import (
     load_policy,
 )
 from .ids import load_trust_policy
-from .ldap_users import GROUPS_KEY, get_dn, list_mappings
+from .ldap_users import GROUPS_KEY, list_mappings
 from .minio.requests import REQUEST_DETAILS
 from .model import (
     ANONYMOUS,
@@ -390,14 +390,13 @@ def _collect_sign_in_policies(
     documents = [policy.document for policy in named if policy is not None]
     documents += (policy.document for mapping in mappings for policy in mapping.inline)
     if may_manage_own_keys(principal):
-        documents.append(SELF_SERVICE_POLICY.replace("${aws:username}", sign_in.user))
+        documents.append(SELF_SERVICE_POLICY)
     policies = tuple(map(load_policy, documents))
-    # These keys have the values that MinIO gives them.
-    username = get_dn(sign_in) if is_ldap else sign_in.user
     keys |= {name: value for name, value in sign_in.claims.items() if value != ()}
-    keys |= {"aws:username": username, "aws:userid": username}
+    # Not an LDAP user's login name, which an IAM user may have too.
+    keys |= {"aws:username": sign_in.user, "aws:userid": sign_in.user}
     if groups := sign_in.claims.get(GROUPS_KEY if is_ldap else "jwt:groups"):
-        keys["aws:groups"] = groups
+        keys["aws:groups"] = groups  # as at MinIO
     holder = identities.user_index.get(sign_in.user)
     if holder is None:
         return PrincipalPolicies(policies, keys)

@@ -45,6 +45,7 @@ from .model import (
 from .row_documents import write_document
 from .row_map import run_steps
 from .rows import LDAP_MAPPINGS, MEMBERS_OF
+from .session import LDAP
 from .strict_validation import parse_submitted_policy
 
 MAX_USERS = 100_000
@@ -136,6 +137,10 @@ def add_access_key(
     if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
     user = get_user(directory, user_name)
+    if user.find_sign_in(
+        LDAP
+    ):  # whichever API creates the key, it must stop when its user is removed
+        key = msgspec.structs.replace(key, provider=LDAP)
     count = len(user.access_keys)
     # A user whom an import took beyond the usual limit must still be able to rotate a key.
     limit = MAX_IMPORTED_ACCESS_KEYS if is_imported or count > MAX_ACCESS_KEYS else MAX_ACCESS_KEYS

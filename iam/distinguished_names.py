@@ -51,6 +51,11 @@ def fold_dn(text: str) -> str:
     return unicodedata.normalize("NFC", normalize_dn(text)).lower()
 
 
+def escape_non_ascii(dn: str) -> str:
+    """Returns MinIO's spelling of a normalized DN."""
+    return re.sub("[^ -~]", lambda match: "".join(f"\\{b:02x}" for b in match[0].encode()), dn)
+
+
 def is_dn(text: str) -> bool:
     try:
         normalize_dn(text)

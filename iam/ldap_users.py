@@ -84,10 +84,8 @@ def iter_records(directory: Directory, after: str = "") -> Iterator[SignIn]:
 
 def find_holder(directory: Directory, user: LdapUser) -> User | None:
     """Returns the entry's IAM user, or else the one that was stored under its DN before its id was known."""
-    if found := directory.user_index.get(user.holder_name):
-        return found
-    found = directory.user_index.get(replace(user, unique_id="").holder_name)
-    return found if found is not None and found.find_sign_in(LDAP) else None
+    users = directory.user_index
+    return users.get(user.holder_name) or users.get(replace(user, unique_id="").holder_name)
 
 
 def is_current(record: SignIn, new: SignIn, max_age_s: float) -> bool:

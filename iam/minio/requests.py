@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 from urllib.parse import parse_qs
 
+from ..distinguished_names import escape_non_ascii
 from ..patterns import OBJECT_TAGS, Context, ContextValue, normalize_condition_key
 from .actions import CALLS, S3_ACTIONS
 
@@ -173,6 +174,11 @@ def _context_value(request: Request, name: str) -> str:
 
 
 _USER_NAME = ("aws:userid", "aws:username", "ldap:username")
+_OF_LDAP_USERS = {
+    **dict.fromkeys(("aws:username", "ldap:username"), "ldap:username"),
+    **dict.fromkeys(("aws:userid", "ldap:user"), "ldap:user"),
+    **dict.fromkeys(("aws:groups", "ldap:groups"), "ldap:groups"),
+}
 _EMPTY_WHEN_MISSING = ("aws:referer", "aws:useragent", "s3:signatureversion")
 _REQUEST_TAGS, _TAG_KEYS = "s3:requestobjecttag/", "s3:requestobjecttagkeys"
 _READS_STORED_TAGS = (_GET, "s3:GetObjectTagging", "s3:DeleteObjectTagging")
@@ -196,8 +202,9 @@ class MinioContext(Context):
 
     def get(self, key: str) -> tuple[str, ...]:
         request, inner = self._request, self._inner
-        if key == "ldap:username" and (name := inner.get(key)):
-            return name
+        if key in _OF_LDAP_USERS and inner.get("ldap:user"):
+            values = inner.get(_OF_LDAP_USERS[key])
+            return values if key.endswith("name") else tuple(map(escape_non_ascii, values))
         if key in _USER_NAME:
             return inner.get("aws:username") or ("",)
         if key in _EMPTY_WHEN_MISSING:

@@ -19,6 +19,7 @@ tagging permission, such as `iam:TagUser`. Changing a name or path requires the 
 ARN. Required parameters are in bold, with two exceptions for `RoleArn`. `AssumeRoleWithWebIdentity` needs none if a
 [claim names the policies](../deploy/openid.md#policies). In [MinIO mode](../minio/compatibility.md), `AssumeRole` needs
 neither it nor `RoleSessionName`, and then returns temporary credentials with the caller's own permissions.
+MinIO's `AssumeRoleWithLDAPIdentity` is described under [LDAP](../deploy/ldap.md#keys-and-temporary-credentials).
 
 An action that is not in the tables, such as `CreateSAMLProvider` or `UploadServerCertificate`, returns `InvalidAction`.
 A request with a parameter from the last column returns 501 `NotImplemented`.

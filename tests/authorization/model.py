@@ -71,13 +71,23 @@ class SignIn:
 
 
 @dataclass(eq=False)
+class LdapEntry:
+    """A user or a group as the LDAP server has it now, with the managed policies that its DN is mapped to."""
+
+    dn: str
+    policies: list = field(default_factory=list)
+    groups: list = field(default_factory=list)
+
+
+@dataclass(eq=False)
 class Person:
-    """A user of an OpenID provider. `holder` is the IAM user that is created with their first key."""
+    """A user of an OpenID provider, or with `entry` of the LDAP server. `holder` is the IAM user with their keys."""
 
     subject: str
     client: str
     holder: Identity
     sign_ins: list = field(default_factory=list)
+    entry: LdapEntry | None = None
 
 
 @dataclass(eq=False)

@@ -125,7 +125,8 @@ def decide(caller, access):
 def may_sign_in(caller):
     """Deviation (docs/deploy/openid.md): as at MinIO, a sign-in needs no Allow, but a Deny refuses it."""
     everything = SimpleNamespace(arn="*", account=caller.account, policy=None)
-    access = Access("sts:AssumeRoleWithWebIdentity", everything)
+    kind = "LDAP" if caller.person.entry else "Web"
+    access = Access(f"sts:AssumeRoleWith{kind}Identity", everything)
     return decide(caller, access) is not Rule.IDENTITY_DENY
 
 
@@ -134,10 +135,17 @@ def current_sign_in(caller):
     return caller.person.sign_ins[caller.sign_in_number if caller.kind == "sign-in" else -1]
 
 
+def person_policies(caller):
+    """Deviation (docs/deploy/ldap.md): sessions and keys of an LDAP user follow the server and the mappings."""
+    if entry := caller.person.entry:
+        return [policy for each in (entry, *entry.groups) for policy in each.policies]
+    return current_sign_in(caller).policies
+
+
 def identity_policies(caller):
     if not caller.person:
         return caller.identity_policies
-    policies = [*current_sign_in(caller).policies, *caller.identity_policies]
+    policies = [*person_policies(caller), *caller.identity_policies]
     # Deviation: a person's session manages their keys, unless it has a session policy.
     if caller.kind == "sign-in" and not caller.key_policy:
         actions = [
@@ -187,13 +195,18 @@ def build_context(caller, access):
 
 
 def build_person_context(caller):
-    return {
+    context = {
         "aws:PrincipalType": "FederatedUser",
         "aws:username": caller.identity.name,
         "aws:MultiFactorAuthPresent": "false" if caller.kind == "sign-in" else None,
-        "jwt:sub": caller.person.subject,
-        "jwt:groups": current_sign_in(caller).group,
     }
+    if entry := caller.person.entry:
+        return context | {
+            "ldap:user": entry.dn,
+            "ldap:username": caller.person.subject,
+            "ldap:groups": [group.dn for group in entry.groups] or None,
+        }
+    return context | {"jwt:sub": caller.person.subject, "jwt:groups": current_sign_in(caller).group}
 
 
 def applies(statement, access, context):
@@ -230,6 +243,11 @@ def condition_holds(operator, actual, values):
     """AWS, "Condition operators"."""
     if operator == "Null":
         return str(actual is None).lower() in values
+    # AWS, "Single-valued vs. multivalued context keys".
+    quantifier, _, single = operator.rpartition(":")
+    if quantifier:
+        combine = {"ForAnyValue": any, "ForAllValues": all}[quantifier]
+        return combine(condition_holds(single, each, values) for each in actual or ())
     is_negated = "Not" in operator
     if actual is None:
         return is_negated or operator.endswith("IfExists")

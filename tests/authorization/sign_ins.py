@@ -17,7 +17,15 @@ ROLE_ARN = "arn:minio:iam:::role/" + base64.urlsafe_b64encode(
 ).decode().rstrip("=")
 
 
-class SignInGenerator(Generator):
+class PersonGenerator(Generator):
+    def own_policies(self):
+        return [each for each in self.world.managed if each.account == DEFAULT_ACCOUNT]
+
+    def narrowing_policy(self):
+        return self._fill(Policy("key", "key", []), 2, 4)
+
+
+class SignInGenerator(PersonGenerator):
     """Its policies also test the claims of a token."""
 
     def _condition(self, policy):
@@ -32,48 +40,23 @@ class SignInGenerator(Generator):
         folder = self.choice(["home/${jwt:sub}/*", "${jwt:groups}/*", *KEY_PATTERNS[:2]])
         return {"Action": "s3:*Object", "Resource": f"arn:aws:s3:::*/{folder}"}
 
-    def own_policies(self):
-        return [each for each in self.world.managed if each.account == DEFAULT_ACCOUNT]
-
-    def narrowing_policy(self):
-        return self._fill(Policy("key", "key", []), 2, 4)
-
 
 class SignIns:
-    def __init__(self, comparison, provider):
-        self._comparison, self._provider = comparison, provider
+    """The sessions and keys of the people of any provider."""
+
+    def __init__(self, comparison):
+        self._comparison = comparison
         self._generator, self._deployment = comparison.generator, comparison.deployment
-        self.people = [
-            Person(name, client, Identity("User", DEFAULT_ACCOUNT, self._derive_id(name)))
-            for name, client in (("ann", CLAIM_CLIENT), ("bob", CLAIM_CLIENT), ("cy", ROLE_CLIENT))
-        ]
         self.callers = []
 
-    def _derive_id(self, subject):
-        digest = hashlib.sha256(f"openid:{subject}:{self._provider.issuer}".encode()).digest()
-        return base64.urlsafe_b64encode(digest).decode().rstrip("=")
-
-    def sign_in(self, person):
-        """Signs in with new claims, and adds a session and a key, each with and without a policy of its own."""
+    def issue(self, person, action, has_policy=True, **parameters):
+        """Signs in, and adds a session and a key, each with and without a policy of its own."""
         generator, server = self._generator, self._deployment.server
-        own = generator.own_policies()
-        named, group = generator.some(own, 3), generator.choice(TEAMS)
-        token = self._provider.token(
-            person.client, person.subject, policy=[each.name for each in named], groups=[group]
-        )
-        by_role = person.client == ROLE_CLIENT
-        granted = [each for each in own if each.name in ROLE_POLICIES] if by_role else named
-        person.sign_ins.append(SignIn(granted, group))
-        is_allowed = may_sign_in(Caller("own key", DEFAULT_ACCOUNT, person.holder, person=person))
+        caller = Caller("own key", DEFAULT_ACCOUNT, person.holder, person=person)
+        is_allowed = has_policy and may_sign_in(caller)
         for policy in (generator.narrowing_policy(), None):
-            response = server.query(
-                self._deployment.owners[DEFAULT_ACCOUNT],
-                "sts",
-                "AssumeRoleWithWebIdentity",
-                WebIdentityToken=token,
-                RoleArn=ROLE_ARN if by_role else None,
-                Policy=policy and policy.text,
-            )
+            owner, text = self._deployment.owners[DEFAULT_ACCOUNT], policy and policy.text
+            response = server.query(owner, "sts", action, Policy=text, **parameters)
             if (response.status == 200) != is_allowed:
                 raise WrongDecision(f"the reference disagrees about a sign-in: {response}")
             if not is_allowed:
@@ -115,6 +98,34 @@ class SignIns:
             deployment.save(policy)
 
 
+class OpenIdSignIns(SignIns):
+    def __init__(self, comparison, provider):
+        super().__init__(comparison)
+        self._provider = provider
+        self.people = [
+            Person(name, client, Identity("User", DEFAULT_ACCOUNT, self._derive_id(name)))
+            for name, client in (("ann", CLAIM_CLIENT), ("bob", CLAIM_CLIENT), ("cy", ROLE_CLIENT))
+        ]
+
+    def _derive_id(self, subject):
+        digest = hashlib.sha256(f"openid:{subject}:{self._provider.issuer}".encode()).digest()
+        return base64.urlsafe_b64encode(digest).decode().rstrip("=")
+
+    def sign_in(self, person):
+        """Signs in with new claims."""
+        generator = self._generator
+        own = generator.own_policies()
+        named, group = generator.some(own, 3), generator.choice(TEAMS)
+        token = self._provider.token(
+            person.client, person.subject, policy=[each.name for each in named], groups=[group]
+        )
+        by_role = person.client == ROLE_CLIENT
+        granted = [each for each in own if each.name in ROLE_POLICIES] if by_role else named
+        person.sign_ins.append(SignIn(granted, group))
+        role = ROLE_ARN if by_role else None
+        self.issue(person, "AssumeRoleWithWebIdentity", WebIdentityToken=token, RoleArn=role)
+
+
 def check_sign_ins(seed, provider):
     """Returns the number of decisions by operation and rule, or raises WrongDecision."""
     common = {"config_url": provider.config_url}
@@ -126,7 +137,7 @@ def check_sign_ins(seed, provider):
         comparison = Comparison(seed, server, SignInGenerator)
         comparison.deployment.create_identities(comparison.world)
         comparison.deployment.complete(comparison.world)
-        sign_ins = SignIns(comparison, provider)
+        sign_ins = OpenIdSignIns(comparison, provider)
         for step in ("the first sign-in", "a sign-in with other claims"):
             for person in sign_ins.people:
                 sign_ins.sign_in(person)

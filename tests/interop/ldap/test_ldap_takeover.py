@@ -71,7 +71,8 @@ def site(servers):
     slapd = Slapd(servers)
     ann, jo, bob = map(slapd.add_user, ("Ann", JO, "bob"))
     devs, temps = slapd.add_group("Devs", [ann, jo, bob]), slapd.add_group("Süd, Ost/2", [jo])
-    values = ("ann", ann, devs, "AssumedRole")
+    escaped = [dn.replace("ü", r"\c3\bc") for dn in (jo, temps)]  # as MinIO spells them
+    values = ("ann", ann, devs, "AssumedRole", jo, temps, *escaped)
     statements = [allow("shared/*"), allow("home/${ldap:username}/*")]
     paths = ["shared/a", "shared/secret", "personal", "home/ann/a", f"home/{JO}/a", "other"]
     for key in CONDITION_KEYS:
@@ -164,10 +165,9 @@ def test_keys_and_sessions_keep_their_policies(site, node, found):
 
 
 @pytest.mark.parametrize("key", CONDITION_KEYS)
-def test_a_condition_key_has_minios_value(site, found, key, request):
-    if key == "aws:username":
-        request.applymarker(pytest.mark.xfail(strict=True, reason="iam.decide gives it the DN"))
+def test_a_condition_key_has_minios_value(site, found, key):
     assert select(site.expected, key)["session"]
+    assert key.endswith("username") or select(site.expected, key)["jo-key"]
     assert select(found, key) == select(site.expected, key)
 
 

@@ -14,7 +14,6 @@ from iam.errors import AuthError, NodesTooOld
 from iam.ldap_mappings import MappingKind, derive_mapping_name
 from iam.ldap_users import LdapUser
 from iam.model import AccessKey
-from iam.session import LDAP
 from node.api.iam.local_client import LocalIamClient
 from node.api.minio.policy_names import PolicyNames
 from node.base import limits
@@ -121,7 +120,6 @@ class Site:
             id=f"key-{len(self.directory.all_access_key_ids)}",
             secret="12345678",
             created_s=1.0,
-            provider=LDAP,
         )
         await self.change(ops.add_access_key, user.holder_name, key)
         return key.id, ""
