@@ -7,6 +7,7 @@ mappings without a search, and backups, standbys and the protection of attached 
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from itertools import takewhile
@@ -19,6 +20,7 @@ from .rows import LDAP_MAPPINGS
 
 MAX_MAPPINGS = 10_000
 _PREFIX = "ldap-"
+MAPPING_NAME = re.compile(_PREFIX + "(user|group)-[0-9a-f]{32}")
 
 
 class MappingKind(StrEnum):

@@ -123,7 +123,7 @@ async def add_ldap_key(
     """Creates a key for another LDAP user. Like their own keys, it works while the server confirms them."""
     name = wanted.target_user or ""
     owner, confirm = await ldap_holders.authorize_new_key(call, allowed, name, wanted.expires_s)
-    return await _store_key(allowed, owner, wanted, confirm, LDAP)
+    return await _store_key(allowed, owner, wanted, confirm)
 
 
 async def _store_key(
@@ -131,7 +131,6 @@ async def _store_key(
     owner: str,
     wanted: AddKeyRequest,
     prepare: Callable[[Directory], Directory],
-    provider: str = "",
 ) -> Any:
     key = msgspec.structs.replace(
         allowed.new_access_key(wanted.access_key or "", wanted.secret_key or ""),
@@ -140,7 +139,6 @@ async def _store_key(
         status=_parse_status(wanted.status) or KeyStatus.ACTIVE,
         title=wanted.name or "",
         description=wanted.description or wanted.comment or "",
-        provider=provider,
     )
     changed = await allowed.update(lambda old: allowed.with_access_key(prepare(old), owner, key))
     expiration = format_iso_date(get_shown_expiry(allowed, *changed.key_index[key.id]))

@@ -31,11 +31,8 @@ def is_caller(call: MinioAdminRequest, name: str) -> bool:
 
 def is_plain_holder(directory: Directory, user: User) -> bool:
     """Returns whether a user only stands for an LDAP user, and so is left out of the lists of built-in users."""
-    return (
-        user.find_sign_in(LDAP) is not None
-        and not (user.policies or user.inline or directory.list_group_names(user.name))
-        and all(key.provider for key in user.access_keys)
-    )
+    has_own = user.policies or user.inline or directory.list_group_names(user.name)
+    return user.find_sign_in(LDAP) is not None and not has_own
 
 
 async def authorize_new_key(

@@ -8,7 +8,6 @@ reason, the keys of OpenID and LDAP users are left out.
 from __future__ import annotations
 
 import json
-import re
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
@@ -21,7 +20,6 @@ from node.base.limits import MIB
 MAX_APPLY_BYTES = 2 * MIB
 MAX_APPLY_STEPS = 2_000
 KINDS = ("policies", "groups", "users")  # each refers only to earlier ones
-MAPPING_NAME = re.compile(r"ldap-(user|group)-[0-9a-f]{32}")  # of a group with an `ldap_dn`
 
 Document = dict[str, Any]
 _TagName = Annotated[str, msgspec.Meta(min_length=1, max_length=128)]

@@ -15,10 +15,9 @@ from msgspec.structs import replace
 from iam import directory as ops
 from iam import policies
 from iam.errors import DirectoryError
-from iam.ldap_mappings import MappingKind, derive_mapping_name, ensure_mapping
+from iam.ldap_mappings import MAPPING_NAME, MappingKind, derive_mapping_name, ensure_mapping
 from iam.model import ACCOUNT_ID, AccessKey, Directory, KeyStatus, Policy
 from node.services.identity.declarations import (
-    MAPPING_NAME,
     Declaration,
     DeclaredGroup,
     DeclaredHolder,

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from iam import ldap_users
+from iam import ldap_mappings, ldap_users
 from iam.errors import DirectoryError
 from iam.ldap_users import LdapUser
-from iam.model import Directory
+from iam.model import Directory, Group
 from iam.session import SignIn
 from node.base.errors import Unavailable
 from node.runtime.guard.policy import ADMIN
@@ -56,7 +56,7 @@ class LdapCheck:
         self._test_at = self._round_at = self._round_began_at = 0.0
         self._cursor = ""  # the last IAM user of an unfinished round
         self._connection_error: LdapUnavailable | None = None
-        self._error = self._previous_error = ""  # about one user, in this round and in the last
+        self._error = self._previous_error = ""  # about one entry, in this round and in the last
         self._log = get_logger("holdfast.identity")
 
     async def run_once(self) -> None:
@@ -89,6 +89,7 @@ class LdapCheck:
         before = (await self._replica.read_fresh_snapshot(deadline=self._get_deadline())).directory
         records = list(islice(ldap_users.iter_records(before, self._cursor), BATCH_USERS))
         if not records:
+            await self._check_denying_groups(before)
             self._cursor, self._round_at = "", self._round_began_at + self._interval_s
             self._previous_error, self._error = self._error, ""
             return True
@@ -110,6 +111,21 @@ class LdapCheck:
         if failure is not None:
             raise failure
         return False
+
+    async def _check_denying_groups(self, directory: Directory) -> None:
+        """A renamed group loses its policies. Users notice a lost Allow, but not a lost Deny."""
+        mappings = iter_in_steps(ldap_mappings.iter_mappings(directory))
+        dns = [each.ldap_dn async for each in mappings if _is_denying_group(directory, each)]
+        if not dns:
+            return
+        async with self._ldap.server.connect() as session:
+            for dn in dns:
+                if await session.find_group(dn) is None:
+                    self._error = (
+                        f"a Deny applies to no user, because the LDAP server has no group {dn}; attach its "
+                        "policies to the group's new DN, and detach them from this one"
+                    )
+                    return
 
     async def _look_up_all(
         self, before: Directory, waiting: list[SignIn], results: list[_Result]
@@ -163,6 +179,14 @@ class LdapCheck:
 
     def _get_deadline(self) -> float:
         return self._clock.monotonic() + ADMIN["change"].total_s
+
+
+def _is_denying_group(directory: Directory, mapping: Group) -> bool:
+    if ldap_mappings.get_mapping_kind(mapping) is not ldap_mappings.MappingKind.GROUP:
+        return False
+    documents = [directory.policy_index[name].document for name in mapping.policies]
+    documents += (each.document for each in mapping.inline)
+    return any('"Deny"' in each for each in documents)
 
 
 async def _look_up(session: LdapSession, directory: Directory, record: SignIn) -> _Result:

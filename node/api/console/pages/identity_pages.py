@@ -13,6 +13,7 @@ from fastapi.responses import RedirectResponse, Response
 
 from iam import bucket_keys
 from iam.errors import NoSuchGroup, NoSuchPolicy, NoSuchRole, NoSuchUser
+from iam.ldap_mappings import MAPPING_NAME
 from iam.model import Holder, canonical_id
 from iam.rows import ATTACHED
 from iam.session import LDAP
@@ -38,7 +39,6 @@ from node.api.console.pages.rendering import (
 from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 from node.base.errors import CodedError
-from node.services.identity.declarations import MAPPING_NAME
 
 NAVIGATION = (
     MenuEntry(

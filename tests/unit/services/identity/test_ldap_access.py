@@ -13,7 +13,7 @@ from iam import ldap_mappings, ldap_users, policies
 from iam.errors import AuthError, NodesTooOld
 from iam.ldap_mappings import MappingKind, derive_mapping_name
 from iam.ldap_users import LdapUser
-from iam.model import AccessKey
+from iam.model import AccessKey, Policy
 from node.api.iam.local_client import LocalIamClient
 from node.api.minio.policy_names import PolicyNames
 from node.base import limits
@@ -39,7 +39,7 @@ class MemoryServer:
     """`users` has the enabled entries by their unique ids."""
 
     def __init__(self):
-        self.users, self.errors = {}, {}
+        self.users, self.errors, self.groups = {}, {}, set()
         self.is_down, self.binds = False, 0
         self.after_search = None
 
@@ -64,6 +64,9 @@ class MemoryServer:
 
     async def find_user_by_dn(self, dn):
         return await self._find("dn", dn)
+
+    async def find_group(self, dn):
+        return dn if dn in self.groups else None
 
     async def _find(self, attribute, value):
         found = next((u for u in self.users.values() if getattr(u, attribute) == value), None)
@@ -295,6 +298,21 @@ async def test_entries_that_fail_hide_no_removal(site):
             await site.pass_interval(seconds)
     assert [n for n in names if not await site.rights(sessions[n])] == [names[4], names[-1]]
     site.server.errors = {}
+    await site.pass_interval()
+
+
+@with_site
+async def test_a_missing_group_is_reported_if_it_has_a_deny(site):
+    name = derive_mapping_name(MappingKind.GROUP, WRITERS)
+    document = '{"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}}'
+    await site.change(policies.add_policy, Policy(name="deny", document=document))
+    await site.change(policies.attach, "deny", group=name)
+    site.server.groups = {WRITERS}
+    await site.pass_interval()
+    site.server.groups = set()
+    with pytest.raises(Unavailable, match=f"has no group {WRITERS}"):
+        await site.pass_interval()
+    await site.change(policies.detach, "deny", group=name)
     await site.pass_interval()
 
 
