@@ -99,6 +99,8 @@ def is_restored(saved: IdentityRecord, found: IdentityRecord) -> bool:
         new = msgspec.structs.replace(new, used_step=old.used_step, ahead_steps=old.ahead_steps)
     elif isinstance(old, Role) and old.principals is None:
         new = msgspec.structs.replace(new, principals=None)
+    elif isinstance(old, User):
+        new = msgspec.structs.replace(new, sign_ins=old.sign_ins)
     return bool(old == new) and saved.groups == found.groups
 
 

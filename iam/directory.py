@@ -111,6 +111,8 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
     user = get_user(directory, name)
     if new == name:
         return directory
+    if user.find_sign_in(LDAP):  # the next login would create another, without its restrictions
+        raise InvalidName("user", name, f"{name} stands for an LDAP user, and cannot be renamed")
     check_name(USER_NAME, "user", new)
     if directory.list_owner_spellings(new) - {name, user.stable_name}:
         raise UserExists(new)
@@ -127,7 +129,12 @@ def rename_user(directory: Directory, name: str, new: str) -> Directory:
 
 
 def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Directory:
-    return update_holder(directory, get_user(directory, name), enabled=enabled)
+    """Disabling an LDAP user ends their sessions for good, as it does on the LDAP server."""
+    user = get_user(directory, name)
+    if not enabled and (record := user.find_sign_in(LDAP)):
+        ended = msgspec.structs.replace(record, revocations=record.revocations + 1)
+        user = msgspec.structs.replace(user, sign_ins=(ended,))
+    return update_holder(directory, user, enabled=enabled)
 
 
 def add_access_key(

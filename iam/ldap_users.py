@@ -34,8 +34,11 @@ class LdapUser(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def holder_name(self) -> str:
         """The name of their IAM user. It follows the entry, so a later entry with the same DN inherits no keys."""
-        identity = f"id {self.unique_id}" if self.unique_id else f"dn {fold_dn(self.dn)}"
-        return _PREFIX + hashlib.sha256(identity.encode()).hexdigest()[:32]
+        return _derive_name(f"id {self.unique_id}" if self.unique_id else f"dn {fold_dn(self.dn)}")
+
+
+def _derive_name(identity: str) -> str:
+    return _PREFIX + hashlib.sha256(identity.encode()).hexdigest()[:32]
 
 
 def build_sign_in(user: LdapUser, now_s: float) -> SignIn:
@@ -107,7 +110,7 @@ def confirm_user(
     if holder is None:
         directory = ops.add_user(directory, new.user, now_s=now_s)
     elif holder.name != new.user:
-        directory = ops.rename_user(directory, holder.name, new.user)
+        directory = _rename(directory, holder, new.user)
     elif old is not None and is_current(old, new, resolution_s):
         return directory
     return _store(directory, replace(new, revocations=old.revocations if old else 0))
@@ -120,6 +123,25 @@ def revoke_user(directory: Directory, holder_name: str, now_s: float) -> Directo
         return directory
     revoked = replace(old, is_revoked=True, revocations=old.revocations + 1, verified_s=now_s)
     return _store(directory, revoked)
+
+
+def is_named_by_dn(record: SignIn) -> bool:
+    """Returns whether the entry's id is unknown, so that any entry with this DN would get the keys."""
+    return record.user == LdapUser(dn=get_dn(record), username=record.name).holder_name
+
+
+def release_dn(directory: Directory, holder_name: str) -> Directory:
+    """Gives a revoked user a name that no entry has, so that a later entry with the same DN inherits nothing."""
+    if (record := find_record(directory, holder_name)) is None:
+        return directory
+    holder = directory.user_index[holder_name]
+    name = _derive_name(f"former {holder_name} {holder.created_s!r}")
+    return _store(_rename(directory, holder, name), replace(record, user=name))
+
+
+def _rename(directory: Directory, holder: User, name: str) -> Directory:
+    """Drops the record, with which `rename_user` would refuse. The caller stores it again."""
+    return ops.rename_user(ops.update_holder(directory, holder, sign_ins=()), holder.name, name)
 
 
 def _store(directory: Directory, sign_in: SignIn) -> Directory:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from itertools import takewhile
 
 from node.api.s3.authorization.principal_ids import PrincipalIdBackfill
 from node.app.core import ProcessCore
@@ -21,11 +20,11 @@ from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
 from node.services.identity.ldap_check import LdapCheck
+from node.services.identity.ldap_peers import LdapPeers
 from node.services.replication.reports import store_delivery_failures
 
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
-_LDAP_CONNECTED = "ldap"  # a heartbeat value
 SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if every query hangs
 
 JobRun = Callable[[], Awaitable[object]]
@@ -262,31 +261,14 @@ def _build_ldap_jobs(
     is_serving: Callable[[], bool],
     is_primary: Callable[[], bool],
 ) -> tuple[PeriodicJob, ...]:
-    if engine.identity.ldap is None:
+    identity, settings = engine.identity, core.settings
+    if identity.ldap is None or settings.ldap is None:
         return ()
-    is_connected = False
-
-    def publish_connected(value: bool) -> None:
-        nonlocal is_connected
-        is_connected = value
-        core.membership.set_heartbeat_value(_LDAP_CONNECTED, int(value))
-
-    def is_responsible() -> bool:
-        """The leader may lack the setting, or be unable to reach the server."""
-        cluster, membership = engine.cluster, core.membership
-        earlier = {*takewhile(lambda node: node != cluster.me, cluster.nodes)}
-        peers = earlier.intersection(membership.online_peers())
-        is_first = not any(membership.peer_heartbeat_value(p, _LDAP_CONNECTED) for p in peers)
-        return is_connected and is_first and is_primary()
-
-    check = LdapCheck(
-        engine.identity.ldap,
-        engine.identity.replica,
-        core.clock,
-        core.settings.ldap_check_interval_s,
-        publish_connected,
-        is_responsible,
+    peers = LdapPeers(
+        settings.ldap, core.membership, engine.cluster.me, lambda: engine.cluster.nodes
     )
+    interval_s = settings.ldap_check_interval_s
+    check = LdapCheck(identity.ldap, identity.replica, core.clock, interval_s, peers, is_primary)
     job = PeriodicJob(
         "ldap-check", lambda _: check.run_once(), is_serving, idle_tick_s=DRIVE_STATE_CHECK_S
     )

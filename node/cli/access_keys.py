@@ -22,6 +22,7 @@ from node.cli.admin_requests import (
 )
 from node.cli.arguments import parse_bucket, parse_future_time
 from node.cli.client import RequestFailed, decode_response
+from node.cli.ldap_names import explaining_ldap_name
 from node.cli.public_urls import warn_if_local
 from node.cli.terminal_output import print_line
 
@@ -79,7 +80,8 @@ def _create_access_key(
 
 def _create_user_key(api: AdminApi, user: str, wanted: dict[str, Any], as_json: bool) -> None:
     try:
-        response = api.request("POST", _keys_path(user), wanted)
+        with explaining_ldap_name(api, user):
+            response = api.request("POST", _keys_path(user), wanted)
     except RequestFailed as error:
         if error.code != "NoSuchUser":
             raise

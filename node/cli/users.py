@@ -18,6 +18,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.client import RequestFailed, decode_response
+from node.cli.ldap_names import explaining_ldap_name
 from node.cli.policies import fetch_by_name
 from node.cli.terminal_output import print_line
 
@@ -45,7 +46,9 @@ def _show_user(api: AdminApi, name: User, as_json: AsJson = False) -> None:
     """Show a user's policies, groups and access keys."""
     found = fetch_by_name(api, "users", name)
     if found is None:
-        raise RequestFailed(f"the user {name} does not exist. `holdfast user list` shows the users")
+        message = f"the user {name} does not exist. `holdfast user list` shows the users"
+        with explaining_ldap_name(api, name):
+            raise RequestFailed(message, code="NoSuchUser")
     if as_json:
         print_json(found)
         return
@@ -76,20 +79,23 @@ def _create_user(api: AdminApi, name: User) -> None:
 
 def _disable_user(api: AdminApi, name: User) -> None:
     """Block a user's access keys and logins, but delete nothing."""
-    api.request("PATCH", _user_path(name), {"enabled": False})
+    with explaining_ldap_name(api, name):
+        api.request("PATCH", _user_path(name), {"enabled": False})
     print_line(f"Disabled the user {name}: its access keys and logins are refused.")
     print_line(f"To undo this, run `holdfast user enable {shlex.quote(name)}`.")
 
 
 def _enable_user(api: AdminApi, name: User) -> None:
     """Let a disabled user work again."""
-    api.request("PATCH", _user_path(name), {"enabled": True})
+    with explaining_ldap_name(api, name):
+        api.request("PATCH", _user_path(name), {"enabled": True})
     print_line(f"Enabled the user {name}.")
 
 
 def _delete_user(api: AdminApi, name: User) -> None:
     """Delete a user and its access keys. Its objects are kept."""
-    api.request("DELETE", _user_path(name))
+    with explaining_ldap_name(api, name):
+        api.request("DELETE", _user_path(name))
     print_line(f"Deleted the user {name} and its access keys. Its buckets and objects are kept.")
 
 

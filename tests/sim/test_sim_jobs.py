@@ -216,7 +216,7 @@ def test_every_name_in_the_catalog_is_bound_once():
     async def scenario(world):
         await world.start()
         started = [job.name for job in world.engine(1).runner.jobs]
-        # The other two need Vault and a worker.
-        assert sorted([*started, "vault-token", "outbox-overflow"]) == sorted(SCHEDULES)
+        others = ["vault-token", "ldap-check", "outbox-overflow"]  # for Vault, LDAP and a worker
+        assert sorted([*started, *others]) == sorted(SCHEDULES)
 
     run(scenario, nodes=1)

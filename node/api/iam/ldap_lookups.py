@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from iam import ldap_users
 from iam.distinguished_names import fold_dn, is_dn
-from iam.errors import AuthError, NoSuchUser
+from iam.errors import AuthError, DirectoryError, NoSuchGroup, NoSuchUser
 from iam.ldap_users import LdapUser
 from iam.model import ACCOUNT_ID, Directory
 from iam.session import SignIn
@@ -19,6 +19,20 @@ from node.services.identity.steps import iter_in_steps
 
 class LookupRefused(CodedError):
     """The server cannot be asked, or its response cannot be used."""
+
+
+class NoSuchLdapUser(NoSuchUser):
+    def __init__(self, name: str) -> None:
+        message = f"the LDAP server has no enabled user {name!r} within user_bases that matches user_filter"
+        DirectoryError.__init__(self, "user", name, message)
+
+
+class NoSuchLdapGroup(NoSuchGroup):
+    def __init__(self, dn: str) -> None:
+        message = (
+            f"the LDAP server has no group {dn!r} within group_bases that matches group_filter"
+        )
+        DirectoryError.__init__(self, "group", dn, message)
 
 
 def require_default_account(allowed: AuthorizedDirectory) -> None:
@@ -43,7 +57,7 @@ async def look_up_user(ldap: LdapService | None, name: str, deadline: float) -> 
     except LdapUserRefused as error:
         raise LookupRefused("InvalidRequest", str(error)) from None
     if found is None:
-        raise NoSuchUser(name)
+        raise NoSuchLdapUser(name)
     return found
 
 

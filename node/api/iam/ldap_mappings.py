@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from iam import ldap_users, policies
 from iam.distinguished_names import is_dn, normalize_dn
-from iam.errors import NoSuchGroup, NoSuchUser, PolicyInUse
+from iam.errors import NoSuchUser, PolicyInUse
 from iam.ldap_mappings import (
     MappingKind,
     derive_mapping_name,
@@ -105,7 +105,7 @@ class LdapMappings:
         ldap = ldap_lookups.require_configured(self.ldap)
         found = await ldap.find_group(normalize_dn(name), deadline=self.deadline)
         if found is None:
-            raise NoSuchGroup(name)
+            raise ldap_lookups.NoSuchLdapGroup(name)
         return normalize_dn(found)
 
     async def _describe(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from iam import errors as iam
+from node.api.iam.ldap_lookups import NoSuchLdapGroup, NoSuchLdapUser
 from node.api.s3 import errors as s3
 from node.api.s3.errors import ErrorResponse
 from node.base.errors import ClientError
@@ -22,6 +23,8 @@ _STATUS = {
 _DIRECTORY: dict[type[BaseException], str] = {
     iam.NoSuchUser: "XMinioAdminNoSuchUser",
     iam.NoSuchGroup: "XMinioAdminNoSuchGroup",
+    NoSuchLdapUser: "XMinioAdminNoSuchUser",
+    NoSuchLdapGroup: "XMinioAdminNoSuchGroup",
     iam.NoSuchPolicy: "XMinioAdminNoSuchPolicy",
     iam.NoSuchAccessKey: "XMinioInvalidIAMCredentials",
     iam.AccessKeyExists: "XMinioIAMServiceAccountNotAllowed",

@@ -125,8 +125,10 @@ class LdapConnection:
         query: sansldap.LDAPFilter | None,
         attributes: Sequence[str] = (),
         max_entries: int = 1,
+        *,
+        is_subtree: bool = True,
     ) -> Result:
-        """Searches the subtree, or reads `base` itself if `query` is None. Skips references to other servers."""
+        """Searches the subtree, or else `base` itself. Skips references to other servers."""
         entries: list[sansldap.SearchResultEntry] = []
         cookie = b""
         async with self._operation():
@@ -134,7 +136,7 @@ class LdapConnection:
                 page = sansldap.PagedResultControl(False, PAGE_ENTRIES, cookie)
                 self._codec.search_request(
                     base,
-                    sansldap.SearchScope.SUBTREE if query else sansldap.SearchScope.BASE,
+                    sansldap.SearchScope.SUBTREE if is_subtree else sansldap.SearchScope.BASE,
                     size_limit=max_entries,
                     filter=query,
                     attributes=list(attributes) or ["1.1"],  # which means none

@@ -27,6 +27,27 @@ def build_filter(text: str, username: str, dn: str = "") -> sansldap.LDAPFilter:
     return _parse(text, _escape(username), _escape(dn))
 
 
+def build_general_filter(text: str, *, needs_attributes: bool) -> sansldap.LDAPFilter:
+    """Returns a filter that matches at least what `text` matches for any user.
+
+    Without `needs_attributes`, it also matches an entry that lacks the attributes, such as a group without members.
+    """
+
+    def generalize(node: sansldap.LDAPFilter) -> sansldap.LDAPFilter:
+        if isinstance(node, sansldap.FilterAnd | sansldap.FilterOr):
+            return type(node)(filters=[generalize(each) for each in node.filters])
+        if not _has_marker(node):
+            return node
+        attribute = getattr(node, "attribute", None) if needs_attributes else None
+        return sansldap.FilterPresent(attribute=attribute or "objectClass")
+
+    return generalize(_parse(text, _MARKER, _MARKER))
+
+
+def _has_marker(node: sansldap.LDAPFilter) -> bool:
+    return _escape(_MARKER) in str(node).lower()
+
+
 def list_name_attributes(text: str) -> list[NameAttribute]:
     """Returns them in the filter's order."""
     return list(_iter_name_attributes(_parse(text, _MARKER, "-")))

@@ -32,7 +32,15 @@ class LdapSession(Protocol):
         ...
 
     async def find_group(self, dn: str) -> str | None:
-        """Returns the server's spelling of the DN, or None if no such entry is within the group bases."""
+        """Returns the server's spelling of the DN, or None if the group bases and filter find no such entry."""
+        ...
+
+    async def find_entry(self, dn: str) -> str | None:
+        """Like `find_group`, for any entry of the server, whatever the bases and filters."""
+        ...
+
+    async def find_useless_filter(self) -> str:
+        """Returns "user_filter" or "group_filter" if that can match no entry, whatever the user, or else ""."""
         ...
 
     async def check_password(self, user: LdapUser, password: str) -> bool:

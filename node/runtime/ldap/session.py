@@ -16,7 +16,7 @@ from node.runtime.interfaces import Clock
 from node.runtime.ldap import entries
 from node.runtime.ldap.connection import LdapConnection, Result
 from node.runtime.ldap.entries import Entry, get_dn
-from node.runtime.ldap.filters import build_filter, list_name_attributes
+from node.runtime.ldap.filters import build_filter, build_general_filter, list_name_attributes
 from node.runtime.ldap.interface import LdapUserRefused
 
 MAX_GROUPS = 5000
@@ -75,8 +75,36 @@ class LookupSession:
         return await self._build_user(entry, name)
 
     async def find_group(self, dn: str) -> str | None:
-        entry = await self._read(dn, self._config.group_bases)
+        if not self._config.group_bases:
+            return None
+        query = build_general_filter(self._config.group_filter, needs_attributes=False)
+        entry = await self._read(dn, self._config.group_bases, query=query)
         return entry.object_name if entry and is_dn(entry.object_name) else None
+
+    async def find_entry(self, dn: str) -> str | None:
+        result = await self._connection.search(dn, None, is_subtree=False)
+        if result.code not in (*_MISSING, Code.REFERRAL):
+            self._require_success(result, f"a search for {dn}")
+        return result.entries[0].object_name if result.entries else None
+
+    async def find_useless_filter(self) -> str:
+        config = self._config
+        for field, bases, text in (
+            ("user_filter", config.user_bases, config.user_filter),
+            ("group_filter", config.group_bases, config.group_filter),
+        ):
+            if bases and not await self._may_match(bases, text):
+                return field
+        return ""
+
+    async def _may_match(self, bases: Sequence[str], text: str) -> bool:
+        """A server's limit on such a wide search proves nothing."""
+        query = build_general_filter(text, needs_attributes=True)
+        for base in bases:
+            result = await self._connection.search(base, query)
+            if result.entries or result.code:
+                return True
+        return False
 
     async def check_password(self, user: LdapUser, password: str) -> bool:
         if not _is_valid_password(password):
@@ -138,13 +166,17 @@ class LookupSession:
         return tuple(sorted(found))
 
     async def _read(
-        self, dn: str, bases: Sequence[str], attributes: Sequence[str] = ()
+        self,
+        dn: str,
+        bases: Sequence[str],
+        attributes: Sequence[str] = (),
+        query: sansldap.LDAPFilter | None = None,
     ) -> Entry | None:
         """Returns None if the bases contain no such entry."""
         base = next((each for each in bases if self._contains(each, dn)), None)
         if base is None:
             return None
-        result = await self._connection.search(dn, None, attributes)
+        result = await self._connection.search(dn, query, attributes, is_subtree=False)
         if result.code in _MISSING:
             await self._verify_base(base)  # the server reports a missing base in the same way
             return None
@@ -155,7 +187,7 @@ class LookupSession:
         return is_dn(dn) and (is_within(dn, base) or is_within(dn, self._spellings.get(base, base)))
 
     async def _verify_base(self, base: str) -> None:
-        result = await self._connection.search(base, None)
+        result = await self._connection.search(base, None, is_subtree=False)
         self._require_search_success(result, base)
         if result.entries and is_dn(spelling := result.entries[0].object_name):
             self._spellings[base] = spelling

@@ -1,6 +1,6 @@
 """The job that asks the LDAP server again about each stored user, and ends or updates their access (decision 0089).
 
-Every node tests its own connection. Of the nodes for which that works, the first checks the users.
+Every node tests its own connection and settings, and one of them checks the users (`ldap_peers`).
 """
 
 from __future__ import annotations
@@ -11,16 +11,18 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from iam import ldap_mappings, ldap_users
+from iam import ldap_users
 from iam.errors import DirectoryError
 from iam.ldap_users import LdapUser
-from iam.model import Directory, Group
+from iam.model import Directory
 from iam.session import SignIn
 from node.base.errors import Unavailable
 from node.runtime.guard.policy import ADMIN
 from node.runtime.interfaces import Clock
 from node.runtime.ldap.interface import LdapSession, LdapUnavailable, LdapUserRefused
 from node.runtime.observe.log import get_logger
+from node.services.identity.ldap_denials import find_lost_deny
+from node.services.identity.ldap_peers import LdapPeers, LdapState
 from node.services.identity.ldap_service import LdapService, require_unchanged
 from node.services.identity.replica import DirectoryReplica
 from node.services.identity.steps import iter_in_steps
@@ -34,6 +36,7 @@ class _Result(NamedTuple):
     record: SignIn
     user: LdapUser | None  # None ends the access
     reason: str = "removed or disabled"
+    frees_dn: bool = False  # the user is known only by a DN, which has no entry
 
 
 class LdapCheck:
@@ -43,16 +46,16 @@ class LdapCheck:
         replica: DirectoryReplica,
         clock: Clock,
         interval_s: float,
-        publish_connected: Callable[[bool], None],
-        is_responsible: Callable[[], bool],
+        peers: LdapPeers,
+        is_primary: Callable[[], bool],
     ) -> None:
-        """`is_responsible()` tells whether this node checks the users, given what all nodes have published."""
         self._ldap = ldap
         self._replica = replica
         self._clock = clock
         self._interval_s = interval_s
-        self._publish_connected = publish_connected
-        self._is_responsible = is_responsible
+        self._peers = peers
+        self._is_primary = is_primary
+        self._useless_filter = ""
         self._test_at = self._round_at = self._round_began_at = 0.0
         self._cursor = ""  # the last IAM user of an unfinished round
         self._connection_error: LdapUnavailable | None = None
@@ -72,15 +75,26 @@ class LdapCheck:
         except LdapUnavailable as error:
             self._connection_error = error
             self._test_at = self._clock.monotonic() + min(self._interval_s, _RETRY_S)
-            self._publish_connected(False)
+            self._peers.publish(LdapState.UNCONNECTED)
             raise
-        if self._previous_error and self._is_responsible():
-            raise Unavailable(self._previous_error)
+        if mistake := self._describe_mistake():
+            raise Unavailable(mistake)
+
+    def _is_responsible(self) -> bool:
+        return self._is_primary() and self._peers.is_responsible()
+
+    def _describe_mistake(self) -> str:
+        if self._useless_filter:
+            return f"the LDAP {self._useless_filter} matches no entry; check it, and what the lookup account may read"
+        of_entry = self._previous_error if self._is_responsible() else ""
+        return self._peers.describe_difference() or of_entry
 
     async def _test_connection(self) -> None:
-        async with self._ldap.server.connect():
-            self._connection_error, self._test_at = None, self._clock.monotonic() + self._interval_s
-            self._publish_connected(True)
+        """A useless filter does not stop the checks, because the last user may really have been removed."""
+        async with self._ldap.server.connect() as session:
+            self._useless_filter = await session.find_useless_filter()
+        self._connection_error, self._test_at = None, self._clock.monotonic() + self._interval_s
+        self._peers.publish(LdapState.FINDS_NOTHING if self._useless_filter else LdapState.WORKING)
 
     async def _check_next_users(self) -> bool:
         """Returns whether the round is complete."""
@@ -89,7 +103,7 @@ class LdapCheck:
         before = (await self._replica.read_fresh_snapshot(deadline=self._get_deadline())).directory
         records = list(islice(ldap_users.iter_records(before, self._cursor), BATCH_USERS))
         if not records:
-            await self._check_denying_groups(before)
+            self._error = self._error or await find_lost_deny(self._ldap.server, before)
             self._cursor, self._round_at = "", self._round_began_at + self._interval_s
             self._previous_error, self._error = self._error, ""
             return True
@@ -112,21 +126,6 @@ class LdapCheck:
             raise failure
         return False
 
-    async def _check_denying_groups(self, directory: Directory) -> None:
-        """A renamed group loses its policies. Users notice a lost Allow, but not a lost Deny."""
-        mappings = iter_in_steps(ldap_mappings.iter_mappings(directory))
-        dns = [each.ldap_dn async for each in mappings if _is_denying_group(directory, each)]
-        if not dns:
-            return
-        async with self._ldap.server.connect() as session:
-            for dn in dns:
-                if await session.find_group(dn) is None:
-                    self._error = (
-                        f"a Deny applies to no user, because the LDAP server has no group {dn}; attach its "
-                        "policies to the group's new DN, and detach them from this one"
-                    )
-                    return
-
     async def _look_up_all(
         self, before: Directory, waiting: list[SignIn], results: list[_Result]
     ) -> None:
@@ -148,16 +147,21 @@ class LdapCheck:
     async def _store(self, before: Directory, results: list[_Result]) -> None:
         """Revocations come first and alone, because a size limit can refuse only the others."""
         revoked = [each for each in results if each.user is None and not each.record.is_revoked]
+        # If the lookup account sees no user at all, a missing entry proves nothing.
+        freed = [each for each in results if each.frees_dn and not self._useless_filter]
         changed = [
             (record, user)
-            async for record, user, _ in iter_in_steps(results)
+            async for record, user, *_ in iter_in_steps(results)
             if user is not None and not self._ldap.is_stored(record, user)
         ]
 
         def revoke(directory: Directory) -> Directory:
-            for each in revoked:
+            for each in (*revoked, *freed):
                 require_unchanged(directory, before, each.record.user)
+            for each in revoked:
                 directory = ldap_users.revoke_user(directory, each.record.user, self._clock.now())
+            for each in freed:
+                directory = ldap_users.release_dn(directory, each.record.user)
             return directory
 
         def confirm(directory: Directory) -> Directory:
@@ -167,7 +171,7 @@ class LdapCheck:
                     directory = self._ldap.confirm_user(directory, before, user)
             return directory
 
-        if revoked:
+        if revoked or freed:
             await self._replica.update(revoke, deadline=self._get_deadline())
         for each in revoked:
             self._log.info("LDAP user lost access", user=each.record.name, reason=each.reason)
@@ -179,14 +183,6 @@ class LdapCheck:
 
     def _get_deadline(self) -> float:
         return self._clock.monotonic() + ADMIN["change"].total_s
-
-
-def _is_denying_group(directory: Directory, mapping: Group) -> bool:
-    if ldap_mappings.get_mapping_kind(mapping) is not ldap_mappings.MappingKind.GROUP:
-        return False
-    documents = [directory.policy_index[name].document for name in mapping.policies]
-    documents += (each.document for each in mapping.inline)
-    return any('"Deny"' in each for each in documents)
 
 
 async def _look_up(session: LdapSession, directory: Directory, record: SignIn) -> _Result:
@@ -206,4 +202,6 @@ async def _look_up(session: LdapSession, directory: Directory, record: SignIn) -
             holder = ldap_users.find_holder(directory, each)
             if holder is not None and holder.name == record.user:
                 return _Result(record, each)
+    if ldap_users.is_named_by_dn(record):
+        return result._replace(frees_dn=await session.find_entry(ldap_users.get_dn(record)) is None)
     return result

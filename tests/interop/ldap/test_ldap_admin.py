@@ -115,8 +115,9 @@ def test_a_refused_attachment_stores_nothing(node, slapd):
     slapd.add_user("bea")
     before = list_mappings(node)
     for words, code in (
-        (("readonly", "--ldap-user", "none"), "NoSuchUser"),
-        (("readonly", "--ldap-group", f"cn=none,{GROUPS}"), "NoSuchGroup"),
+        (("readonly", "--ldap-user", "none"), "matches user_filter"),
+        (("readonly", "--ldap-group", f"cn=none,{GROUPS}"), "matches group_filter"),
+        (("readonly", "--ldap-group", GROUPS), "matches group_filter"),
         (("readonly", "--ldap-group", "devs"), "is not a DN"),
         (("none", "--ldap-user", "bea"), "NoSuchPolicy"),
         (("readonly", "bea", "--ldap-user", "bea"), "name either"),

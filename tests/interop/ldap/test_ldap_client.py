@@ -393,3 +393,24 @@ async def test_a_restart_during_the_login_is_no_wrong_password(replica):
         replica.restart()
         with pytest.raises(LdapUnavailable, match="closed the connection"):
             await session.check_password(user, PASSWORD)
+
+
+@pytest.mark.parametrize(
+    ("settings", "useless", "finds_group"),
+    [
+        ({}, "", True),
+        ({"user_filter": "(&(|(uid=%s)(mail=%s@a))(!(sn=%s))(!(cn=x)))"}, "", True),
+        ({"user_filter": "(sAMAccountName=%s)"}, "user_filter", True),
+        ({"user_bases": [GROUPS]}, "user_filter", True),
+        ({"group_filter": "(uniqueMember=%d)"}, "group_filter", True),
+        ({"group_filter": "(&(objectClass=posixGroup)(member=%d))"}, "group_filter", False),
+        ({"group_bases": [], "group_filter": ""}, "", False),
+    ],
+)
+@in_strict_loop
+async def test_a_filter_that_can_match_nothing_is_named(slapd, settings, useless, finds_group):
+    async with make_client(slapd.plain_config(**settings)).connect() as session:
+        assert await session.find_useless_filter() == useless
+        assert await session.find_entry(BOB.upper()) == BOB
+        assert await session.find_entry(f"uid=none,{PEOPLE}") is None
+        assert (await session.find_group(STAFF) == STAFF) == finds_group

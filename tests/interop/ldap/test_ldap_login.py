@@ -91,6 +91,8 @@ def test_a_disabled_user_loses_sessions_for_good_and_keys_until_enabled(node, sl
     assert works(node.url, session) and works(node.url, key)
     with pytest.raises(ClientError, match="AccessDenied"):
         aws_client("iam", node.url, key).create_access_key()
+    for words in (("user", "disable"), ("user", "show"), ("key", "create")):
+        assert "their IAM user: ldap-" in node.command(*words, "zoë, jr", code=1)
     slapd.disable_user(dn)
     until("the key to stop", lambda: not works(node.url, key))
     assert not works(node.url, session)
@@ -215,3 +217,4 @@ def test_another_node_checks_when_the_first_lacks_the_setting_or_dies(slapd, sta
         cluster.start(1, HOLDFAST_LDAP="")
         cluster.wait_ready(1)
         check_removal("second")
+        until("the problem", lambda: "no LDAP settings" in cluster.run("status").stdout, 180, 5)

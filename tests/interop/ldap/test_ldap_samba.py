@@ -72,6 +72,7 @@ async def test_nested_groups_and_a_comma_in_the_name(samba):
     principal = samba.config(user_filter="(userPrincipalName=%s@example.com)")
     assert await find_user_by_dn(principal, dn.replace("\\,", "\\2C")) == user
     async with make_client(samba.config()).connect() as session:
+        assert await session.find_useless_filter() == ""
         assert await session.find_group(inner) in user.groups
         assert await session.find_group(f"cn=none,{GROUPS}") is None
         assert await session.check_password(user, PASSWORD)

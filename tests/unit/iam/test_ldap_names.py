@@ -77,6 +77,8 @@ def test_mappings_and_revoked_users_survive_storing_and_a_backup():
     assert stored.oldest_sufficient_format(directory) == 6
     records, _ = run_steps(read_records(directory.rows, b"", 10**6))
     restored = add_records(Directory.from_rows(RowMap()), sort_records(records))
+    checked = ldap_users.confirm_user(restored, user, 3.0, 0.0)
+    assert add_records(checked, records) is checked  # a restore can be repeated
     for copy in (restored, stored.decode(stored.encode(directory))):
         (record,) = ldap_users.iter_records(copy)
         assert record.is_revoked and record.revocations == 1

@@ -4,24 +4,27 @@ import asyncio
 import random
 from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from iam import directory as ops
 from iam import ldap_mappings, ldap_users, policies
-from iam.errors import AuthError, NodesTooOld
+from iam.errors import AuthError, InvalidName, NodesTooOld
 from iam.ldap_mappings import MappingKind, derive_mapping_name
 from iam.ldap_users import LdapUser
 from iam.model import AccessKey, Policy
 from node.api.iam.local_client import LocalIamClient
 from node.api.minio.policy_names import PolicyNames
 from node.base import limits
+from node.base.config.ldap import LdapConfig
 from node.base.errors import Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.ldap.interface import LdapUnavailable, LdapUserRefused
 from node.services.identity import ldap_check
 from node.services.identity.ldap_check import LdapCheck
+from node.services.identity.ldap_peers import LdapPeers, LdapState
 from node.services.identity.ldap_service import LdapService, WrongLdapPassword
 from node.services.identity.login_throttle import TooManyAttempts
 from node.services.identity.service import IdentityService
@@ -41,7 +44,7 @@ class MemoryServer:
     def __init__(self):
         self.users, self.errors, self.groups = {}, {}, set()
         self.is_down, self.binds = False, 0
-        self.after_search = None
+        self.after_search, self.useless_filter = None, ""
 
     def put(self, name, *groups, unique_id=None):
         user = LdapUser(
@@ -68,6 +71,12 @@ class MemoryServer:
     async def find_group(self, dn):
         return dn if dn in self.groups else None
 
+    async def find_entry(self, dn):
+        return dn if any(user.dn == dn for user in self.users.values()) else None
+
+    async def find_useless_filter(self):
+        return self.useless_filter
+
     async def _find(self, attribute, value):
         found = next((u for u in self.users.values() if getattr(u, attribute) == value), None)
         if found and found.username in self.errors:
@@ -83,6 +92,18 @@ class MemoryServer:
         return password == "right"
 
 
+def join(values, name, **settings):
+    """`values` has the heartbeat values of the online nodes."""
+    values[name] = {}
+    heartbeats = SimpleNamespace(
+        set_heartbeat_value=values[name].__setitem__,
+        peer_heartbeat_value=lambda peer, value: values[peer].get(value, 0),
+        online_peers=lambda: tuple(values.keys() - {name}),
+    )
+    config = LdapConfig(servers=(), lookup_dn="", user_bases=(), user_filter="(uid=%s)")
+    return LdapPeers(replace(config, **settings), heartbeats, name, lambda: "abc")
+
+
 class Site:
     """One node with LDAP. Members of STAFF may read, and members of WRITERS may write."""
 
@@ -95,7 +116,9 @@ class Site:
             sign_on=SignOnRules(naming=PolicyNames(False)), ldap=ldap,
         )  # fmt: skip
         self.iam = LocalIamClient(lambda: self.identity, None, clock, ())
-        self.job = LdapCheck(ldap, node.replica, clock, INTERVAL_S, lambda _: None, lambda: True)
+        self.values = {}
+        peers = join(self.values, "a")
+        self.job = LdapCheck(ldap, node.replica, clock, INTERVAL_S, peers, lambda: True)
 
     async def start(self):
         for dn, policy in ((STAFF, "readonly"), (WRITERS, "writeonly")):
@@ -310,10 +333,62 @@ async def test_a_missing_group_is_reported_if_it_has_a_deny(site):
     site.server.groups = {WRITERS}
     await site.pass_interval()
     site.server.groups = set()
-    with pytest.raises(Unavailable, match=f"has no group {WRITERS}"):
+    with pytest.raises(Unavailable, match=f"no group {WRITERS}"):
         await site.pass_interval()
     await site.change(policies.detach, "deny", group=name)
     await site.pass_interval()
+
+
+@with_site
+async def test_a_moved_user_is_reported_if_the_old_dn_has_a_deny(site):
+    ann = site.server.put("ann")
+    await site.change(ldap_mappings.ensure_mapping, MappingKind.USER, ann.dn, 1.0)
+    document = '{"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}}'
+    await site.change(policies.add_policy, Policy(name="deny", document=document))
+    await site.change(policies.attach, "deny", group=derive_mapping_name(MappingKind.USER, ann.dn))
+    await site.pass_interval()
+    site.server.users["ann"] = replace(ann, dn="uid=ann,ou=sales,dc=a")
+    with pytest.raises(Unavailable, match=f"no user {ann.dn}"):
+        await site.pass_interval()
+
+
+@with_site
+async def test_a_node_with_a_useless_filter_checks_users_only_if_no_other_can(site):
+    site.server.put("ann")
+    session = await site.log_in("ann")
+    site.server.users, site.server.useless_filter = {}, "user_filter"
+    other = join(site.values, "b")
+    for state, rights in ((LdapState.WORKING, {READ}), (LdapState.UNCONNECTED, set())):
+        other.publish(state)
+        with pytest.raises(Unavailable, match="user_filter matches no entry"):
+            await site.pass_interval()
+        assert other.is_responsible() == bool(rights)
+        assert await site.rights(session) == rights
+
+
+@with_site
+async def test_nodes_with_other_settings_are_reported(site):
+    site.values["b"] = {}
+    with pytest.raises(Unavailable, match="b has no LDAP settings"):
+        await site.job.run_once()
+    join(site.values, "b", user_filter="(cn=%s)")
+    with pytest.raises(Unavailable, match="b has other LDAP bases or filters"):
+        await site.job.run_once()
+    join(site.values, "b", servers=("ldaps://replica",))
+    await site.job.run_once()
+
+
+@with_site
+async def test_the_iam_user_keeps_its_name_and_disabling_it_ends_sessions(site):
+    ann = site.server.put("ann")
+    session, key = await site.log_in("ann"), await site.add_key(ann)
+    with pytest.raises(InvalidName, match="cannot be renamed"):
+        await site.change(ops.rename_user, ann.holder_name, "ann")
+    for enabled in (False, True):
+        await site.change(ops.set_user_enabled, ann.holder_name, enabled)
+        assert not await site.rights(session)
+        assert bool(await site.rights(key)) == enabled
+    assert await site.rights(await site.log_in("ann")) == {READ}
 
 
 @with_site
@@ -361,6 +436,21 @@ async def test_keys_from_a_takeover_go_to_the_first_entry_with_their_dn(site):
     await site.log_in("ann")
     await site.pass_interval()
     assert not await site.rights(key)
+
+
+@with_site
+async def test_keys_from_a_takeover_stay_stopped_once_their_dn_was_missing(site):
+    imported = replace(site.server.put("ann"), unique_id="")
+    await site.change(ldap_users.confirm_user, imported, site.cluster.clock.now(), 0.0)
+    key = await site.add_key(imported)
+    site.server.users = {}
+    await site.pass_interval()
+    for unique_id in ("", "another"):
+        site.server.users = {"new": replace(imported, unique_id=unique_id)}
+        assert await site.rights(await site.log_in("ann")) == {READ}
+        await site.pass_interval()
+        assert not await site.rights(key)
+    assert key[0] in site.directory.all_access_key_ids
 
 
 @with_site
