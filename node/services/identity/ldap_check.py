@@ -6,6 +6,7 @@ Every node tests its own connection and settings, and one of them checks the use
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
@@ -92,7 +93,9 @@ class LdapCheck:
     async def _test_connection(self) -> None:
         """A useless filter does not stop the checks, because the last user may really have been removed."""
         async with self._ldap.server.connect() as session:
-            self._useless_filter = await session.find_useless_filter()
+            self._useless_filter = ""
+            with suppress(LdapUnavailable):  # only this wide search may be too slow
+                self._useless_filter = await session.find_useless_filter()
         self._connection_error, self._test_at = None, self._clock.monotonic() + self._interval_s
         self._peers.publish(LdapState.FINDS_NOTHING if self._useless_filter else LdapState.WORKING)
 
@@ -103,9 +106,9 @@ class LdapCheck:
         before = (await self._replica.read_fresh_snapshot(deadline=self._get_deadline())).directory
         records = list(islice(ldap_users.iter_records(before, self._cursor), BATCH_USERS))
         if not records:
-            self._error = self._error or await find_lost_deny(self._ldap.server, before)
             self._cursor, self._round_at = "", self._round_began_at + self._interval_s
-            self._previous_error, self._error = self._error, ""
+            error, self._error = self._error, ""
+            self._previous_error = error or await find_lost_deny(self._ldap.server, before)
             return True
         # A revoked user without keys has nothing to regain, except by a login.
         waiting = [

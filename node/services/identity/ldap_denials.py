@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from iam.ldap_mappings import MappingKind, get_mapping_kind, iter_mappings
 from iam.model import Directory, Group
-from node.runtime.ldap.interface import LdapServer
+from node.runtime.ldap.interface import LdapServer, LdapUnavailable
 from node.services.identity.steps import iter_in_steps
 
 
 async def find_lost_deny(server: LdapServer, directory: Directory) -> str:
-    """Describes the first, or returns "". Raises LdapUnavailable."""
+    """Describes the first, or returns ""."""
     mappings = iter_in_steps(iter_mappings(directory))
     denying = [each async for each in mappings if _has_deny(directory, each)]
-    if not denying:
-        return ""
+    try:
+        return await _find_missing(server, denying) if denying else ""
+    except LdapUnavailable as error:
+        return f"the DNs that have a Deny were not checked: {error}"
+
+
+async def _find_missing(server: LdapServer, denying: list[Group]) -> str:
     async with server.connect() as session:
         for mapping in denying:
             kind, dn = get_mapping_kind(mapping), mapping.ldap_dn

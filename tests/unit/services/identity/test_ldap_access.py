@@ -69,6 +69,8 @@ class MemoryServer:
         return await self._find("dn", dn)
 
     async def find_group(self, dn):
+        if dn in self.errors:
+            raise self.errors[dn]
         return dn if dn in self.groups else None
 
     async def find_entry(self, dn):
@@ -335,6 +337,13 @@ async def test_a_missing_group_is_reported_if_it_has_a_deny(site):
     site.server.groups = set()
     with pytest.raises(Unavailable, match=f"no group {WRITERS}"):
         await site.pass_interval()
+    site.server.put("ann")
+    session, site.server.errors = await site.log_in("ann"), {WRITERS: LdapUnavailable("busy")}
+    for rights in ({READ}, set()):  # a failure here does not stop the checks of users
+        with pytest.raises(Unavailable, match="not checked: busy"):
+            await site.pass_interval()
+        assert await site.rights(session) == rights
+        site.server.users = {}
     await site.change(policies.detach, "deny", group=name)
     await site.pass_interval()
 
