@@ -27,6 +27,7 @@ from .errors import (
     UserExists,
 )
 from .model import (
+    ACCOUNT_ID,
     AccessKey,
     Account,
     Directory,
@@ -57,6 +58,7 @@ MAX_ACCESS_KEYS = 20  # per user
 MAX_IMPORTED_ACCESS_KEYS = 1_000  # MinIO has no limit, but a user's keys are stored in one row
 
 USER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
+LDAP_USER_NAME = re.compile(r"ldap-[0-9a-f]{32}")  # see `iam.ldap_users`
 OTHER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,128}")
 _KEY_ID = re.compile(r"[A-Za-z0-9_.@\-]{3,128}")
 _SECRET = re.compile(r"[!-~]{8,128}")
@@ -144,9 +146,8 @@ def add_access_key(
     if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
     user = get_user(directory, user_name)
-    if user.find_sign_in(
-        LDAP
-    ):  # whichever API creates the key, it must stop when its user is removed
+    # Whichever API creates it, and even before the first login, the key must stop when its user is removed.
+    if directory.account == ACCOUNT_ID and LDAP_USER_NAME.fullmatch(user_name):
         key = msgspec.structs.replace(key, provider=LDAP)
     count = len(user.access_keys)
     # A user whom an import took beyond the usual limit must still be able to rotate a key.

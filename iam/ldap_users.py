@@ -145,4 +145,7 @@ def _rename(directory: Directory, holder: User, name: str) -> Directory:
 
 
 def _store(directory: Directory, sign_in: SignIn) -> Directory:
-    return ops.update_holder(directory, directory.user_index[sign_in.user], sign_ins=(sign_in,))
+    """Also binds the keys that the user got in another way, such as by an import."""
+    holder = directory.user_index[sign_in.user]
+    keys = tuple(replace(key, provider=LDAP) for key in holder.access_keys)
+    return ops.update_holder(directory, holder, sign_ins=(sign_in,), access_keys=keys)

@@ -1,4 +1,4 @@
-"""Explains that a name which no IAM user has is an LDAP user's."""
+"""Tells an administrator who types an LDAP user's login name that their IAM user has another name."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from node.cli import responses
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 
 
 @contextmanager
@@ -21,6 +22,15 @@ def explaining_ldap_name(api: AdminApi, name: str) -> Iterator[None]:
                 f"{name} is an LDAP user. Use the name of their IAM user: {' or '.join(found)}"
             ) from error
         raise
+
+
+def warn_of_ldap_namesake(api: AdminApi, name: str) -> None:
+    with suppress(RequestFailed):  # usually there is no LDAP, or no such user
+        api.request("GET", "/ldap/policies", query=(("kind", "user"), ("name", name)))
+        holders = " or ".join(_find_holders(api, name.lower())) or "none yet"
+        print_line(
+            f"Note: the LDAP user {name} is not affected. Their IAM user: {holders}.", err=True
+        )
 
 
 def _find_holders(api: AdminApi, name: str) -> list[str]:

@@ -18,7 +18,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.client import RequestFailed, decode_response
-from node.cli.ldap_names import explaining_ldap_name
+from node.cli.ldap_names import explaining_ldap_name, warn_of_ldap_namesake
 from node.cli.policies import fetch_by_name
 from node.cli.terminal_output import print_line
 
@@ -83,6 +83,7 @@ def _disable_user(api: AdminApi, name: User) -> None:
         api.request("PATCH", _user_path(name), {"enabled": False})
     print_line(f"Disabled the user {name}: its access keys and logins are refused.")
     print_line(f"To undo this, run `holdfast user enable {shlex.quote(name)}`.")
+    warn_of_ldap_namesake(api, name)
 
 
 def _enable_user(api: AdminApi, name: User) -> None:

@@ -45,7 +45,7 @@ def require_configured(ldap: LdapService | None) -> LdapService:
     if ldap is None:
         raise LookupRefused(
             "NotImplemented",
-            "LDAP is not configured; set HOLDFAST_LDAP or MINIO_IDENTITY_LDAP_* on every node",
+            "LDAP is not configured; on every node, set HOLDFAST_LDAP, or with `holdfast server` MINIO_IDENTITY_LDAP_*",
         )
     return ldap
 

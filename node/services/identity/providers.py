@@ -30,8 +30,8 @@ class IdentityProvider(Protocol):
     def longest_session_s(self) -> float: ...
 
     @property
-    def policy_source(self) -> str:
-        """What names a person's policies, for messages."""
+    def no_policy_reason(self) -> str:
+        """Why a person without any policy has none."""
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         """Returns the stored names of the managed policies that a sign-in has now."""
@@ -55,8 +55,9 @@ class OpenIdProvider:
         return self.max_age_s
 
     @property
-    def policy_source(self) -> str:
-        return "the role policy" if self.role_policies else f"the claim {self.claim}"
+    def no_policy_reason(self) -> str:
+        source = "the role policy" if self.role_policies else f"the claim {self.claim}"
+        return f"{source} names no policy that exists"
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         of_role = tuple(self.get_stored_name(directory, each) for each in self.role_policies)
@@ -74,7 +75,7 @@ class LdapProvider:
     clock: Clock
     action: str = LDAP_IDENTITY
     longest_session_s: float = math.inf
-    policy_source: str = "the mapping of your DN and your groups"
+    no_policy_reason: str = "no policy is attached to you or to your LDAP groups"
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         mappings = ldap_users.list_mappings(directory, sign_in)

@@ -115,7 +115,7 @@ class SignOnRules:
         ):
             raise AuthError(
                 "AccessDenied",
-                f"You authenticated as {sign_in.name}, but {provider.policy_source} names no policy that exists.",
+                f"You authenticated as {sign_in.name}, but {provider.no_policy_reason}.",
             )
 
     def find_principal(self, directory: Directory, sign_in: SignIn) -> Principal | None:

@@ -151,6 +151,7 @@ def test_the_console_takes_passwords_and_access_keys(node, slapd, hire):
         assert console_login(client, "carl", PASSWORD).json()["name"].startswith("ldap-")
         assert "carl" in client.get("/keys").raise_for_status().text
         assert "data" in client.get("/api/buckets").raise_for_status().text
+        assert "is not affected. Their IAM user: ldap-" in node.command("user", "disable", "carl")
         slapd.remove_user(dn)
         until("the session to end", lambda: client.get("/api/buckets").status_code == 401)
 

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from iam import directory as ops
-from iam import ldap_mappings, ldap_users, policies
+from iam import ldap_mappings, ldap_users, own_keys, policies
 from iam.errors import AuthError, InvalidName, NodesTooOld
 from iam.ldap_mappings import MappingKind, derive_mapping_name
 from iam.ldap_users import LdapUser
@@ -19,6 +19,7 @@ from node.api.iam.local_client import LocalIamClient
 from node.api.minio.policy_names import PolicyNames
 from node.base import limits
 from node.base.config.ldap import LdapConfig
+from node.base.config.openid_providers import SignOnProvider
 from node.base.errors import Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.ldap.interface import LdapUnavailable, LdapUserRefused
@@ -35,6 +36,7 @@ from tests.unit.services.identity.identity_cluster import KEKS, IdentityCluster,
 INTERVAL_S, MAX_AGE_S = 300, 100_000
 STAFF, WRITERS = "cn=staff,dc=a", "cn=writers,dc=a"
 CHANGES = ("add", "disable", "enable", "group", "move", "rename", "outage")
+OPENID = SignOnProvider(config_url="https://id.example", client_id="app")
 READ, WRITE = "s3:GetObject", "s3:PutObject"
 
 
@@ -115,7 +117,7 @@ class Site:
         ldap = LdapService(self.server, MAX_AGE_S, Guard(clock, rng), clock)
         self.identity = IdentityService(
             "root-user", "root-password", "us-east-1", node.replica, KEKS, clock, rng, node.identity.key_usage,
-            sign_on=SignOnRules(naming=PolicyNames(False)), ldap=ldap,
+            sign_on=SignOnRules({"_": OPENID}, naming=PolicyNames(False)), ldap=ldap,
         )  # fmt: skip
         self.iam = LocalIamClient(lambda: self.identity, None, clock, ())
         self.values = {}
@@ -463,9 +465,48 @@ async def test_keys_from_a_takeover_stay_stopped_once_their_dn_was_missing(site)
 
 
 @with_site
+async def test_keys_from_before_the_first_login_follow_the_server_too(site):
+    ann = site.server.put("ann")
+    await site.change(ops.add_user, "renamed", now_s=1.0)
+    await site.change(
+        ops.add_access_key, "renamed", AccessKey(id="older", secret="12345678", created_s=1.0)
+    )
+    await site.change(ops.rename_user, "renamed", ann.holder_name)
+    await site.change(policies.attach, "readwrite", user=ann.holder_name)
+    keys = [await site.add_key(ann), ("older", "")]
+    assert not await site.rights(keys[0])
+    await site.log_in("ann")
+    assert [await site.rights(key) for key in keys] == [{READ, WRITE}] * 2
+    site.server.users = {}
+    await site.pass_interval()
+    assert [await site.rights(key) for key in keys] == [set()] * 2
+
+
+@with_site
+async def test_an_openid_namesake_gets_no_mappings_and_is_not_checked(site):
+    ann = site.server.put("ann")
+    session = await site.log_in("ann")
+    claims = {
+        "iss": "i",
+        "sub": ann.dn,
+        "preferred_username": "ann",
+        "groups": [STAFF],
+        "policy": "writeonly",
+    }
+    sign_in = site.identity.sign_on.build_sign_in(OPENID, claims, site.directory, 1.0)
+    await site.change(own_keys.record_sign_in, sign_in, 0.0)
+    key = AccessKey(id="openid", secret="12345678", created_s=1.0, provider=OPENID.id)
+    await site.change(ops.add_access_key, sign_in.user, key)
+    assert (await site.rights(session), await site.rights(("openid", ""))) == ({READ}, {WRITE})
+    site.server.users = {}
+    await site.pass_interval()
+    assert (await site.rights(session), await site.rights(("openid", ""))) == (set(), {WRITE})
+
+
+@with_site
 async def test_a_user_without_a_policy_is_refused_and_not_stored(site):
     site.server.users["ann"] = replace(site.server.put("ann"), groups=())
-    with pytest.raises(AuthError, match="names no policy"):
+    with pytest.raises(AuthError, match="no policy is attached"):
         await site.log_in("ann")
     assert not site.directory.user_index
 
