@@ -111,7 +111,7 @@ class LookupSession:
             return False
         request = sansldap.LDAPControl(_PASSWORD_POLICY, False, None)
         result = await self._connection.bind(user.dn, password, [request])
-        self._connection.close()  # it no longer has the rights of the lookup account
+        self._connection.close()  # it now has the user's rights, not the lookup account's
         if result.code in _DENIED:
             return False
         self._require_success(result, "the bind of a user")
