@@ -39,13 +39,14 @@ ALLOWED = """
 GATED_BELOW = """
     /admin/v1/users /admin/v1/groups /admin/v1/roles /admin/v1/policies /admin/v1/identities/apply
     /admin/v1/identities/import /admin/v1/identities/correct /admin/v1/replication/{bucket}/remove
-    /admin/v1/keys /api/login /api/logout /api/buckets /login /logout
+    /admin/v1/keys /admin/v1/ldap/policies /api/login /api/logout /api/buckets /login /logout
 """
 MINIO_OF_THIS_STORE = {"background-heal/status", "service"}
 MINIO_OF_IDENTITIES = """
     add-user remove-user set-user-status update-group-members set-group-status add-canned-policy remove-canned-policy
     set-user-or-group-policy idp/builtin/policy/attach idp/builtin/policy/detach add-service-account
     update-service-account delete-service-account import-iam import-iam-v2
+    idp/ldap/policy/attach idp/ldap/policy/detach idp/ldap/add-service-account
 """
 
 

@@ -10,6 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.cluster.dev_cluster import DevCluster
+from tests.interop.ldap.login_harness import assume, create_key, log_in, works
 from tests.servers import minio
 from tests.servers.holdfast import PASSWORD as ROOT_PASSWORD
 from tests.servers.holdfast import USER as ROOT_USER
@@ -51,33 +52,6 @@ def hire(slapd, staff):
         return dn
 
     return add
-
-
-def assume(url, name, password):
-    """Like MinIO's SDKs, it sends the password in the URL."""
-    query = {"Action": "AssumeRoleWithLDAPIdentity", "LDAPUsername": name, "LDAPPassword": password}
-    return httpx.post(url, params=query, trust_env=False, timeout=60)
-
-
-def log_in(url, name):
-    fields = dict(
-        re.findall(r"<(\w+)>([^<]*)</", assume(url, name, PASSWORD).raise_for_status().text)
-    )
-    return [fields[each] for each in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
-
-
-def create_key(url, session):
-    key = aws_client("iam", url, session).create_access_key()["AccessKey"]
-    return key["AccessKeyId"], key["SecretAccessKey"]
-
-
-def works(url, keys):
-    try:
-        aws_client("s3", url, keys).put_object(Bucket="data", Key="a")
-    except ClientError as error:
-        assert error.response["ResponseMetadata"]["HTTPStatusCode"] in (400, 403), error
-        return False
-    return True
 
 
 def console_login(client, name, password):
@@ -192,6 +166,19 @@ def test_a_frozen_server_is_reported_and_blocks_no_other_login(node, slapd, hire
     finally:
         slapd.thaw()
     until("the recovery", lambda: "ldap-check" not in node.command("status", code=None), 180, 5)
+
+
+@pytest.mark.full
+def test_a_node_that_loses_the_setting_reports_the_refused_keys(node, slapd, hire):
+    hire("lena")
+    key = create_key(node.url, log_in(node.url, "lena"))
+    node.restart(HOLDFAST_LDAP="")
+    try:
+        assert not works(node.url, key)
+        until("the problem", lambda: "no usable LDAP" in node.command("status", code=None), 180, 5)
+    finally:
+        node.restart(HOLDFAST_LDAP=json.dumps(slapd.config()))
+    assert works(node.url, key) and "ldap-check" not in node.command("status", code=None)
 
 
 @pytest.mark.full

@@ -139,6 +139,7 @@ ELSEWHERE = {
     "aws:multifactorauthage",  # test_sts_sessions.py
     "aws:federatedprovider",  # test_sts_sessions.py
     "iam:passedtoservice",  # test_replication_role.py
+    *("ldap:user", "ldap:username", "ldap:groups"),  # test_ldap_takeover.py
 }
 
 
