@@ -21,6 +21,7 @@ from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
 from node.services.identity.ldap_check import LdapCheck
 from node.services.identity.ldap_peers import LdapPeers
+from node.services.identity.ldap_unconfigured import UnconfiguredLdapCheck
 from node.services.replication.reports import store_delivery_failures
 
 PAUSE_READ_S = 5.0
@@ -250,29 +251,29 @@ def build_main_process_jobs(
             "waiting-operations", maintenance.waiting.run_once, maintenance.waiting.is_due
         ),
         PeriodicJob("principal-ids", backfill.run_once, on_primary(once_serving(backfill.is_due))),
-        *_build_ldap_jobs(engine, core, once_serving(), on_primary()),
+        _build_ldap_job(engine, core, once_serving(), on_primary()),
         *_build_per_process_jobs(engine),
     )
 
 
-def _build_ldap_jobs(
+def _build_ldap_job(
     engine: NodeEngine,
     core: ProcessCore,
     is_serving: Callable[[], bool],
     is_primary: Callable[[], bool],
-) -> tuple[PeriodicJob, ...]:
+) -> PeriodicJob:
     identity, settings = engine.identity, core.settings
     if identity.ldap is None or settings.ldap is None:
-        return ()
+        refused = UnconfiguredLdapCheck(identity.replica)
+        return make_periodic_job("ldap-check", refused.run_once, refused.is_due)
     peers = LdapPeers(
         settings.ldap, core.membership, engine.cluster.me, lambda: engine.cluster.nodes
     )
     interval_s = settings.ldap_check_interval_s
     check = LdapCheck(identity.ldap, identity.replica, core.clock, interval_s, peers, is_primary)
-    job = PeriodicJob(
+    return PeriodicJob(
         "ldap-check", lambda _: check.run_once(), is_serving, idle_tick_s=DRIVE_STATE_CHECK_S
     )
-    return (job,)
 
 
 def build_worker_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:

@@ -216,7 +216,7 @@ def test_every_name_in_the_catalog_is_bound_once():
     async def scenario(world):
         await world.start()
         started = [job.name for job in world.engine(1).runner.jobs]
-        others = ["vault-token", "ldap-check", "outbox-overflow"]  # for Vault, LDAP and a worker
+        others = ["vault-token", "outbox-overflow"]  # for Vault and for a worker
         assert sorted([*started, *others]) == sorted(SCHEDULES)
 
     run(scenario, nodes=1)

@@ -27,6 +27,7 @@ from node.services.identity import ldap_check
 from node.services.identity.ldap_check import LdapCheck
 from node.services.identity.ldap_peers import LdapPeers, LdapState
 from node.services.identity.ldap_service import LdapService, WrongLdapPassword
+from node.services.identity.ldap_unconfigured import UnconfiguredLdapCheck
 from node.services.identity.login_throttle import TooManyAttempts
 from node.services.identity.service import IdentityService
 from node.services.identity.sign_on import SignOnRules
@@ -387,6 +388,25 @@ async def test_nodes_with_other_settings_are_reported(site):
         await site.job.run_once()
     join(site.values, "b", servers=("ldaps://replica",))
     await site.job.run_once()
+
+
+@with_site
+async def test_a_node_without_settings_reports_the_keys_that_it_refuses(site):
+    job = UnconfiguredLdapCheck(site.identity.replica)
+    assert not job.is_due()
+    users = [site.server.put(name) for name in ("ann", "bob", "keyless")]
+    for user in users:
+        await site.log_in(user.username)
+    await job.run_once()
+    assert not job.is_due()
+    for user in users[:2]:
+        await site.add_key(user)
+    for user in sorted(users[:2], key=lambda user: user.holder_name):
+        assert job.is_due()
+        with pytest.raises(Unavailable, match=f"'{user.username}' .{user.holder_name}"):
+            await job.run_once()
+        await site.change(ops.set_user_enabled, user.holder_name, False)
+    await job.run_once()
 
 
 @with_site
