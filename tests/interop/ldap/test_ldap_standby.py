@@ -82,8 +82,12 @@ def test_a_removal_reaches_the_standby(pair, slapd, hire):
 def test_a_promoted_standby_applies_the_removals_that_it_missed(pair, slapd, hire):
     a, b = pair
     (dn, removed), (_, kept) = hire("carl"), hire("dora")
+    dora = a.client("sts", kept).get_caller_identity()["Arn"].rpartition("/")[2]
     a.stop()
     slapd.remove_user(dn)
+    assert "standby" in b.command("user", "disable", dora, code=1)
     b.command("standby", "promote", "--force", "--yes")
     until("the key to stop", lambda: not can_read(b, removed))
     assert works(b.url, kept) and works(b.url, log_in(b.url, "dora"))
+    b.command("user", "disable", dora)
+    assert not can_read(b, kept)
