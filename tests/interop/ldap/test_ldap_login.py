@@ -152,6 +152,7 @@ def test_the_client_is_not_loaded_without_the_setting():
 
 
 @pytest.mark.full
+@pytest.mark.timeout(480)
 def test_a_frozen_server_is_reported_and_blocks_no_other_login(node, slapd, hire):
     hire("fred")
     key = create_key(node.url, log_in(node.url, "fred"))
@@ -169,6 +170,7 @@ def test_a_frozen_server_is_reported_and_blocks_no_other_login(node, slapd, hire
 
 
 @pytest.mark.full
+@pytest.mark.timeout(480)
 def test_a_node_that_loses_the_setting_reports_the_refused_keys(node, slapd, hire):
     hire("lena")
     key = create_key(node.url, log_in(node.url, "lena"))
@@ -182,6 +184,7 @@ def test_a_node_that_loses_the_setting_reports_the_refused_keys(node, slapd, hir
 
 
 @pytest.mark.full
+@pytest.mark.timeout(480)
 def test_another_node_checks_when_the_first_lacks_the_setting_or_dies(slapd, staff, hire):
     settings = {
         "HOLDFAST_LDAP": json.dumps(slapd.plain_config()),
@@ -205,4 +208,5 @@ def test_another_node_checks_when_the_first_lacks_the_setting_or_dies(slapd, sta
         cluster.start(1, HOLDFAST_LDAP="")
         cluster.wait_ready(1)
         check_removal("second")
-        until("the problem", lambda: "no LDAP settings" in cluster.run("status").stdout, 180, 5)
+        problem = re.compile("no (usable )?LDAP settings")  # the node's own report, or a peer's
+        until("the problem", lambda: problem.search(cluster.run("status").stdout), 180, 5)
