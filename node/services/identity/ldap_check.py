@@ -59,6 +59,7 @@ class LdapCheck:
         self._useless_filter = ""
         self._test_at = self._round_at = self._round_began_at = 0.0
         self._cursor = ""  # the last IAM user of an unfinished round
+        self._had_no_users = False  # in the last round
         self._connection_error: LdapUnavailable | None = None
         self._error = self._previous_error = ""  # about one entry, in this round and in the last
         self._log = get_logger("holdfast.identity")
@@ -70,7 +71,7 @@ class LdapCheck:
         try:
             if self._clock.monotonic() >= self._test_at:
                 await self._test_connection()
-            while self._is_responsible() and self._clock.monotonic() >= self._round_at:
+            while self._is_responsible() and self._is_round_due():
                 if await self._check_next_users():
                     break
         except LdapUnavailable as error:
@@ -83,6 +84,13 @@ class LdapCheck:
 
     def _is_responsible(self) -> bool:
         return self._is_primary() and self._peers.is_responsible()
+
+    def _is_round_due(self) -> bool:
+        """The first users do not wait, because a restore brings records of any age."""
+        if self._clock.monotonic() >= self._round_at:
+            return True
+        snapshot = self._replica.snapshot if self._had_no_users else None
+        return snapshot is not None and any(ldap_users.iter_records(snapshot.directory))
 
     def _describe_mistake(self) -> str:
         if self._useless_filter:
@@ -106,6 +114,7 @@ class LdapCheck:
         before = (await self._replica.read_fresh_snapshot(deadline=self._get_deadline())).directory
         records = list(islice(ldap_users.iter_records(before, self._cursor), BATCH_USERS))
         if not records:
+            self._had_no_users = not self._cursor
             self._cursor, self._round_at = "", self._round_began_at + self._interval_s
             error, self._error = self._error, ""
             self._previous_error = error or await find_lost_deny(self._ldap.server, before)

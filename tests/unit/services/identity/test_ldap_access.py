@@ -312,6 +312,20 @@ async def test_unchanged_users_cause_no_writes_and_log_in_without_a_quorum(site)
 
 
 @with_site
+async def test_users_from_a_backup_are_checked_without_waiting_for_the_interval(site):
+    await asyncio.sleep(MAX_AGE_S)
+    await site.job.run_once()
+    now_s, keys = site.cluster.clock.now(), []
+    for name, age_s in (("removed", 1), ("kept", MAX_AGE_S + 1)):
+        await site.change(ldap_users.confirm_user, user := site.server.put(name), now_s - age_s, 0)
+        keys.append(await site.add_key(user))
+    del site.server.users["removed"]
+    assert [await site.rights(key) for key in keys] == [{READ}, set()]
+    await site.pass_interval(1)
+    assert [await site.rights(key) for key in keys] == [set(), {READ}]
+
+
+@with_site
 async def test_entries_that_fail_hide_no_removal(site):
     sessions = {}
     for name in "abcdefgh":
