@@ -76,6 +76,21 @@ def test_a_disabled_user_loses_sessions_for_good_and_keys_until_enabled(node, sl
     assert not works(node.url, session)
 
 
+def test_the_remedy_for_a_stolen_password_ends_all_access(node, hire):
+    hire("vic")
+    session = log_in(node.url, "vic")
+    key = create_key(node.url, session)
+    sts = aws_client("sts", node.url, key)
+    user, given = sts.get_caller_identity()["Arn"].split("/")[-1], sts.get_session_token()
+    of_key = [given["Credentials"][k] for k in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+    for verb in ("disable", "enable"):
+        node.command("user", verb, user)
+    assert [works(node.url, each) for each in (session, key, of_key)] == [False, True, True]
+    assert key[0] in node.command("key", "list")
+    node.command("key", "delete", key[0])
+    assert not works(node.url, key) and not works(node.url, of_key)
+
+
 def test_wrong_credentials_get_one_error_and_no_password_is_logged(node, servers, hire):
     hire("wendy")
     log_in(node.url, "wendy")
