@@ -28,7 +28,7 @@ if ! cmp -s "$pom" "$kafka/installed-for"; then
   mkdir -p "$kafka"
   cp "$pom" "$kafka/pom.xml"
   timeout 900 mvn --batch-mode --quiet --file "$kafka/pom.xml" -DoutputDirectory="$kafka/lib" \
-    -Dmaven.wagon.http.retryHandler.count=5 org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies
+    -Daether.connector.http.retryHandler.count=5 org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
   cp "$pom" "$kafka/installed-for"
 fi
 
