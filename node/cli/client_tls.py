@@ -8,6 +8,7 @@ from functools import cache
 from urllib.parse import urlsplit
 
 from node.cli.client_config import ClientConfig
+from node.runtime.network.verification import create_verifying_context
 
 # Of OpenSSL
 _NO_CHECK_TIME = 0x200000
@@ -29,7 +30,7 @@ def choose_tls_context(config: ClientConfig, endpoint: str) -> ssl.SSLContext:
 @cache
 def load_tls_context(ca: str) -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
-    context = ssl.create_default_context()
+    context = create_verifying_context()
     if ca:
         from node.runtime.network.tls import read_pem, temporary_pem_file  # loads asyncio
 

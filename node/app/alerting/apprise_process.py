@@ -21,6 +21,7 @@ import apprise
 
 from node.app.alerting.redirects import RedirectRefused, restrict_redirects
 from node.runtime.network.http_client import add_system_authorities
+from node.runtime.network.verification import tolerate_missing_extensions
 
 _X509_NAME_MISMATCH = (62, 64)  # OpenSSL's codes for a host name and for an IP address
 
@@ -71,6 +72,7 @@ def _use_trust_store_of_node() -> None:
         def load_and_wrap(context: ssl.SSLContext, *arguments: object, **options: object) -> object:
             context.load_default_certs()
             add_system_authorities(context)
+            tolerate_missing_extensions(context)
             return wrap(context, *arguments, **options)
 
         return load_and_wrap

@@ -10,6 +10,7 @@ from node.base.config.brokers import BrokerConfig
 from node.runtime.brokers.connection import BrokerConnection, BrokerError
 from node.runtime.interfaces import CpuExecutor
 from node.runtime.network.http_client import create_client_tls_context
+from node.runtime.network.verification import create_verifying_context
 
 
 async def create_connection(config: BrokerConfig, threads: CpuExecutor) -> BrokerConnection:
@@ -33,7 +34,7 @@ def create_tls_context(config: BrokerConfig) -> ssl.SSLContext | None:
     options = config.options
     try:
         if options["ca_file"]:
-            context = ssl.create_default_context(cafile=options["ca_file"])
+            context = create_verifying_context(options["ca_file"])
         else:
             context = create_client_tls_context()
     except ssl.SSLError:

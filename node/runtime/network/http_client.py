@@ -17,6 +17,7 @@ from node.base.config.redaction import strip_url_credentials
 from node.base.errors import Unavailable
 from node.runtime.network.keepalive_http_client import DRAIN_BYTES, DRAIN_S, KeepAliveHttpClient
 from node.runtime.network.post_addresses import PostAddress, parse_post_address
+from node.runtime.network.verification import create_verifying_context
 
 if TYPE_CHECKING:
     import httpx
@@ -179,7 +180,7 @@ def client_tls_context() -> ssl.SSLContext:
 
 def create_client_tls_context() -> ssl.SSLContext:
     """Returns a context like `client_tls_context`, which the caller may change."""
-    context = ssl.create_default_context()
+    context = create_verifying_context()
     add_system_authorities(context)
     return context
 

@@ -10,6 +10,9 @@ from pathlib import Path
 from typing import Any
 
 account, namespace, name = sys.argv[1:]
+# Not the default context, which refuses the CAs of older clusters because they lack key identifiers.
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+context.load_verify_locations(f"{account}/ca.crt")
 
 
 def call(method: str, body: str | None = None) -> Any:
@@ -17,7 +20,7 @@ def call(method: str, body: str | None = None) -> Any:
         os.environ["KUBERNETES_SERVICE_HOST"],
         int(os.environ["KUBERNETES_SERVICE_PORT"]),
         timeout=30,
-        context=ssl.create_default_context(cafile=f"{account}/ca.crt"),
+        context=context,
     )
     token = Path(account, "token").read_text().strip()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
