@@ -61,6 +61,7 @@ from node.runtime.network.name_resolver import RESOLVER
 from node.runtime.observe.log import recent
 from node.runtime.observe.worker_metrics import MetricsReporter
 from node.runtime.system.scheduling import align_delay_to_tick
+from node.runtime.system.shielding import shield
 from node.services.events import event_feed
 from node.services.events.event_listeners import EventListeners
 from node.services.identity.announcements import decode_version_announcement
@@ -321,7 +322,7 @@ class Worker:
 
     async def wait_for_main_process_exit(self) -> None:
         assert self._main is not None
-        await asyncio.shield(self._main.lost)
+        await shield(self._main.lost)
 
     async def _start_engine(self) -> None:
         core = self.core

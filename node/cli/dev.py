@@ -32,6 +32,7 @@ from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
 from node.cli.terminal_output import make_plain_console, make_table, print_document, print_line
 from node.cluster.drives.format_file import FormatError, decode_format
+from node.runtime.system.shielding import shield
 from node.runtime.system.system_resources import SystemClock
 
 READY_TIMEOUT_S = 300.0  # until every node accepts writes
@@ -280,7 +281,7 @@ def check_matches_existing_cluster(
     """Raises ConfigError if the existing cluster has another topology or port; its drives identify nodes by port."""
     try:
         cluster = decode_format((directory / "node1" / "disk1" / "format.json").read_bytes())
-    except (OSError, FormatError):
+    except OSError, FormatError:
         return  # no cluster yet, or a problem that the nodes will report
     first = cluster.pools[0]
     port = min(int(node.rpartition(":")[2]) for node in first.nodes) - 2
@@ -338,7 +339,7 @@ def find_busy_ports(base_port: int, nodes: int) -> list[str]:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 probe.bind(("127.0.0.1", port))
-            except (OSError, OverflowError):
+            except OSError, OverflowError:
                 taken.append(str(port))
     return taken
 
@@ -477,7 +478,7 @@ class LocalCluster:
             process.send_signal(signal.SIGTERM)
         stopped = asyncio.gather(*(process.wait() for process in running))
         try:
-            await asyncio.wait_for(asyncio.shield(stopped), STOP_TIMEOUT_S)
+            await asyncio.wait_for(shield(stopped), STOP_TIMEOUT_S)
         except TimeoutError:
             for process in running:
                 if process.returncode is None:

@@ -49,6 +49,7 @@ from node.base.model.single_node import SINGLE_NODE, omit_single_node
 from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.requests import RequestMetrics
+from node.runtime.system.shielding import shield
 from node.services.documents.store import DocumentStore
 
 PAGES: tuple[PageModule, ...] = (bucket_pages, identity_pages, cluster_pages)  # in menu order
@@ -115,7 +116,7 @@ class ConsoleApp(FastAPI):
             self._schema = asyncio.ensure_future(
                 run_in_threadpool(lambda: JSONResponse(self.openapi()))
             )
-        built = await asyncio.shield(self._schema)
+        built = await shield(self._schema)
         return Response(built.body, media_type=built.media_type)
 
 

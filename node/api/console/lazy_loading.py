@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from node.runtime.interfaces import CpuExecutor
+from node.runtime.system.shielding import shield
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
@@ -40,4 +41,4 @@ class LazyConsole:
         making = self._making
         if making is None or (making.done() and making.exception() is not None):
             making = self._making = asyncio.ensure_future(self._cpu.run(self._make))
-        return await asyncio.shield(making)
+        return await shield(making)

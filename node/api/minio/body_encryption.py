@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from node.runtime.interfaces import CpuExecutor, Rng
+from node.runtime.system.shielding import shield
 
 _SALT, _NONCE, _TAG, _FRAGMENT = 32, 8, 16, 16 * 1024
 _HEAD = _SALT + 1 + _NONCE
@@ -51,7 +52,7 @@ class BodyCipher:
         # A timeout does not stop the thread, so it must not release the lock either.
         running = asyncio.ensure_future(self._cpu.run(work, *arguments))
         running.add_done_callback(self._release)
-        return await asyncio.shield(running)
+        return await shield(running)
 
     def _release(self, done: asyncio.Future[bytes]) -> None:
         self._lock.release()

@@ -22,6 +22,7 @@ from node.base import limits
 from node.base.errors import HoldfastError
 from node.runtime.interfaces import Clock
 from node.runtime.observe.metrics.buckets import BucketMetrics
+from node.runtime.system.shielding import shield
 from node.services.buckets.quota import get_quota
 from node.services.identity.callers import Caller
 from node.services.identity.service import IdentityService
@@ -85,7 +86,7 @@ class BucketSeries:
                 if not self._authorizer.is_allowed(scope, caller, "admin:ListBuckets"):
                     return _explain_absence(_DENIED)
             snapshot = await self._get_snapshot()
-        except (AuthError, jwt.PyJWTError, RecursionError):
+        except AuthError, jwt.PyJWTError, RecursionError:
             return _explain_absence(_DENIED)
         except HoldfastError:
             snapshot = None
@@ -103,19 +104,21 @@ class BucketSeries:
         if scheme.lower() != b"bearer":
             raise jwt.InvalidTokenError
         key = jwt.decode(token, options={"verify_signature": False}).get("sub")
-        if not isinstance(key, str) or not key.isprintable():
+        algorithm = jwt.get_unverified_header(token).get("alg")
+        if not isinstance(key, str) or not key.isprintable() or algorithm not in _ALGORITHMS:
             raise jwt.InvalidTokenError
         deadline = self._clock.monotonic() + _TIMEOUT_S
         credential = await self._get_identity().get_credential(key, deadline=deadline)
         with warnings.catch_warnings(action="ignore"):  # about secrets shorter than the hash
-            jwt.decode(token, credential.secret, _ALGORITHMS, issuer="prometheus")
+            secret = jwt.Key.from_secret(credential.secret, algorithm)
+            jwt.decode(token, secret, _ALGORITHMS, issuer="prometheus")
         return credential.caller
 
     async def _get_snapshot(self) -> _Snapshot | None:
         reading = self._reading
         if reading is None or (reading.done() and self._clock.monotonic() >= self._stale_at):
             reading = self._reading = asyncio.ensure_future(self._try_read_snapshot())
-        return await asyncio.shield(reading)
+        return await shield(reading)
 
     async def _try_read_snapshot(self) -> _Snapshot | None:
         try:

@@ -37,6 +37,7 @@ from node.runtime.observe.health import HealthChecks, minio_quorum_headers
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.requests import RequestMetrics
 from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
+from node.runtime.system.shielding import shield
 from node.services.identity.service import IdentityService
 from node.services.objects.store import ObjectStore
 from node.services.standby.write_gate import WriteGate
@@ -147,7 +148,7 @@ class S3App(FastAPI):
         # Anyone can request them, so requests that arrive together share one rendering.
         if self._rendering is None:
             self._rendering = asyncio.ensure_future(self._render_metrics())
-        return Response(await asyncio.shield(self._rendering) + buckets, media_type=METRICS_TYPE)
+        return Response(await shield(self._rendering) + buckets, media_type=METRICS_TYPE)
 
     async def _render_metrics(self) -> bytes:
         """Spends at most a quarter of the time on metrics. It delays a rendering, so the values are never stale."""

@@ -42,6 +42,7 @@ from node.runtime.guard.targets import CallTarget
 from node.runtime.interfaces import Clock
 from node.runtime.observe.metrics.drives import DriveMetrics
 from node.runtime.system.arena import Slab
+from node.runtime.system.shielding import shield
 
 T = TypeVar("T")
 _STRIPE_TARGET_S = 0.5  # the stripes in progress on a drive should take no longer than this
@@ -364,7 +365,7 @@ class DriveDispatcher:
             release()
             raise
         sent.add_done_callback(lambda _: release())
-        return await asyncio.shield(sent)  # the drives continue even if the caller is cancelled
+        return await shield(sent)  # the drives continue even if the caller is cancelled
 
     def _send_and_record_latency(
         self,

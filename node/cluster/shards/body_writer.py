@@ -40,6 +40,7 @@ from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.thread_timeout import await_with_timeout
 from node.runtime.interfaces import CpuExecutor, Rng
 from node.runtime.system.arena import CLIENT_SHARE, Arena, Slab, SlabQuota
+from node.runtime.system.shielding import shield
 
 LARGE_OBJECT_BYTES = 32 * MIB
 LARGE_PART_BYTES = 8 * MIB  # the default part size of the AWS tools
@@ -283,14 +284,14 @@ class BodyWriter:
                     if carried:
                         await body.readinto(rows[row][:carried])
                 if encoding is not None:
-                    await asyncio.shield(encoding)
+                    await shield(encoding)
                 stripe = Stripe(index, slab, frame_bytes)
                 slab = None
                 encoding = loop.create_task(
                     self._encode_and_write(writers, stripe, layout, n, data_id, body)
                 )
             if encoding is not None:
-                await asyncio.shield(encoding)
+                await shield(encoding)
         finally:
             if slab is not None:
                 slab.release()

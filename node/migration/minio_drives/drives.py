@@ -14,6 +14,7 @@ from node.base.errors import Shed, TargetDown, TargetFailed
 from node.migration.minio_drives.installation import Installation, read_drive
 from node.migration.minio_drives.state import TakeoverState, read_stamp, read_state, write_state
 from node.runtime.interfaces import Clock, CpuExecutor
+from node.runtime.system.shielding import shield
 
 READ_TIMEOUT_S = 30.0
 _MAX_CALLS = 256  # including those that timed out, whose threads a hung drive still holds
@@ -96,7 +97,7 @@ class MinioDrives:
         call.add_done_callback(self._forget)
         try:
             async with asyncio.timeout(timeout_s):
-                return await asyncio.shield(call)
+                return await shield(call)
         except TimeoutError:
             raise TargetFailed(f"MinIO's drives did not respond in {timeout_s:.0f} s") from None
 

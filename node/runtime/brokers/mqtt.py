@@ -26,6 +26,7 @@ from node.base.config.brokers import BrokerConfig
 from node.base.model.notifications import NotificationEvent
 from node.runtime.brokers.connection import CONNECT_S, BrokerError, EventRejected
 from node.runtime.brokers.sockets import discard_unsent_on_close
+from node.runtime.system.shielding import shield
 
 KEEPALIVE_S = 60
 _TICK_S = 1.0
@@ -146,7 +147,7 @@ class _Session:
         client.stream.settimeout(CONNECT_S)
         self._handshake = self._loop.create_future()
         threading.Thread(target=self._shake_hands, name="mqtt-handshake", daemon=True).start()
-        if error := await asyncio.shield(self._handshake):
+        if error := await shield(self._handshake):
             if isinstance(error, paho.WebsocketConnectionError):
                 raise BrokerError("refuses the WebSocket: check the scheme, port and path")
             if self._tls and isinstance(error, ConnectionError | ssl.SSLEOFError):
@@ -204,7 +205,7 @@ class _Session:
     async def close(self) -> None:
         self._fail("closed the connection")
         if self._handshake:
-            await asyncio.shield(self._handshake)
+            await shield(self._handshake)
             self.client.stream.close()
 
     async def _connect_socket(self, host: str, port: int) -> socket.socket:

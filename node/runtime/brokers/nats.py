@@ -89,7 +89,7 @@ class NatsConnection:
             try:
                 await self._connect(*server, login)
                 return
-            except (OSError, BrokerError):
+            except OSError, BrokerError:
                 await self.close()
         await self._connect(*last, login)
 
@@ -149,7 +149,7 @@ class NatsConnection:
                     name="holdfast",
                     error_cb=on_error,
                     allow_reconnect=False,
-                    # With a timeout, the library uses wait_for, which can lose a cancellation in Python 3.11.
+                    # The timeout above covers the whole greeting.
                     connect_timeout=None,  # type: ignore[arg-type]
                     ping_interval=PING_EVERY_S,
                     # Without these limits, sending never waits. The library ignores a cancellation while it does.

@@ -24,6 +24,7 @@ from node.runtime.observe.audit import truncate_line
 from node.runtime.observe.failure_streaks import LASTING_S
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.process import AuditMetrics
+from node.runtime.system.shielding import shield
 
 AUDIT_SYNC_S = 0.2  # interval between syncs
 AUDIT_OUTBOX_BYTES = 256 * MIB  # disk space for undelivered lines
@@ -237,7 +238,7 @@ class AuditLog:
         if self._storing is None or self._storing.done():
             self._storing_since = self._clock.monotonic()
             self._storing = asyncio.ensure_future(self._write_buffered_lines())
-        await asyncio.shield(self._storing)
+        await shield(self._storing)
 
     async def _write_buffered_lines(self) -> None:
         lines = self._lines

@@ -36,6 +36,7 @@ from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.identity import IdentityMetrics
 from node.runtime.system.scheduling import align_delay_to_tick
+from node.runtime.system.shielding import shield
 from node.services.documents.store import (
     DocumentCorrupt,
     DocumentStore,
@@ -200,7 +201,7 @@ class DirectoryReplica:
             bound = asyncio.timeout(left_s)
             try:
                 async with bound:
-                    failure = await asyncio.shield(self._start_or_join_read())
+                    failure = await shield(self._start_or_join_read())
             except TimeoutError:
                 if not bound.expired():
                     raise

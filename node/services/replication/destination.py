@@ -13,6 +13,7 @@ from typing import Generic, TypeVar
 from node.base.errors import CodedError, HoldfastError, TargetFailed
 from node.base.model.notifications import NotificationEvent
 from node.cluster.quorum.cluster import Cluster
+from node.runtime.system.shielding import shield
 from node.services.remote_s3.bucket_probes import (
     RemoteVersioning,
     is_versioned_at_minio,
@@ -51,7 +52,7 @@ class _SharedProbe(Generic[T]):
         if running is None or running.cancelled() or now - self._begun_at > max_age_s:
             running = self._running = self._cluster.spawn_task(_return_error(probe))
             self._begun_at = now
-        result = await asyncio.shield(running)
+        result = await shield(running)
         if not isinstance(result, HoldfastError):
             return result
         if self._running is running:

@@ -17,6 +17,7 @@ from node.base.model.notifications import NotificationEvent
 from node.base.model.replication_changes import has_arrived_at, mark_for_resending, pending_changes
 from node.base.model.versions import sort_key_of, version_id_or_null
 from node.base.protocol.record import Record
+from node.runtime.system.shielding import shield
 from node.services.objects.store import ObjectStore
 
 _RETRY_DELAYS_S = (0.0, 1.0, 5.0, 30.0)  # a node that has just resumed must first reconnect
@@ -38,7 +39,7 @@ class LateDeliveryCheck:
         finally:
             # In a task, because a node that is no longer the leader cancels its deliveries.
             checking = self.objects.cluster.spawn_task(self._check_with_retries(check))
-        await asyncio.shield(checking)
+        await shield(checking)
 
     async def _check_with_retries(self, check: Callable[[], Awaitable[None]]) -> None:
         for delay_s in _RETRY_DELAYS_S:

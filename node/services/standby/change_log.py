@@ -25,6 +25,7 @@ from node.base.protocol.bucket_labels import DOCUMENT_PREFIX
 from node.base.protocol.epoch import epoch_number
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.runtime.interfaces import Clock, Rng
+from node.runtime.system.shielding import shield
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentCorrupt, DocumentStore
 from node.services.events.event_outbox import EventOutbox, decode_events, encode_events
@@ -119,7 +120,7 @@ class ChangeLog:
             return
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
-                is_stored = await asyncio.shield(batch)
+                is_stored = await shield(batch)
         except TimeoutError:
             raise DeadlineExceeded("timed out recording this change for the standby") from None
         if not is_stored:

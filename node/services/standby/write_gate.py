@@ -19,6 +19,7 @@ from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.model.standby import ROLE_LEASE_S, Change, Role, StandbyLink
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
+from node.runtime.system.shielding import shield
 from node.services.standby.change_log import ChangeLog, identify_change
 from node.services.standby.interfaces import LinkStore
 
@@ -135,7 +136,7 @@ class WriteGate:
         while (age_s := self._clock.monotonic() - self._confirmed_at) >= ROLE_LEASE_S:
             try:
                 async with asyncio.timeout(deadline - self._clock.monotonic()):
-                    await asyncio.shield(self._start_or_join_read())
+                    await shield(self._start_or_join_read())
             except TimeoutError:
                 raise DeadlineExceeded("timed out confirming that this is the primary") from None
         if age_s >= ROLE_LEASE_S / 2:
