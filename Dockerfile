@@ -1,9 +1,9 @@
 # One image for every node, for amd64 and arm64; the configuration comes from HOLDFAST_ variables.
-FROM python:3.11-slim AS build
+FROM python:3.14-slim AS build
 WORKDIR /source
 RUN python -m venv --without-pip /opt/holdfast
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
-# zfec has no wheel for ARM64, nor for Python 3.14: pip compiles it there.
+# zfec has no wheel for this Python, so pip compiles it.
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends gcc libc6-dev \
  && rm -rf /var/lib/apt/lists/*
@@ -19,15 +19,15 @@ COPY node node
 # Install the wheel, so that the image runs the same artifact as the tests.
 RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt '.[brokers]'
 # Write an SBOM for vulnerability scanners to /opt/holdfast/share/sbom.cdx.json.
-RUN pip install --no-compile 'cyclonedx-bom==9.0.0' \
+RUN pip install --no-compile 'cyclonedx-bom==9.0.2' \
  && mkdir /opt/holdfast/share \
  && cyclonedx-py environment --output-file /opt/holdfast/share/sbom.cdx.json /opt/holdfast/bin/python
 
 # `--target compat` runs as root, as MinIO's image does, and so can write to folders that Docker creates for bind mounts.
-FROM python:3.11-slim AS compat
+FROM python:3.14-slim AS compat
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 # Without bytecode for the standard library, every health check would compile the modules that it imports.
-RUN python -m compileall -q -x '/(tests?|lib2to3|site-packages)/' \
+RUN python -m compileall -q -x '/(tests?|site-packages)/' \
     "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/holdfast /opt/holdfast
 # Compose files for MinIO use curl and these names in health checks and commands. `mc cp` needs the media types, and

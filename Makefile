@@ -46,7 +46,7 @@ run: setup ## Start a local cluster of four nodes under var/, until Ctrl-C
 	@exec $(BIN)/holdfast dev --nodes $(NODES) --drives $(DRIVES) --base-port $(BASE_PORT) --dir var/cluster
 
 .PHONY: test
-test: setup ## Run lint, type checks and the core tests; needs only Python and pip
+test: setup ## Run lint, type checks and the core tests; needs only Python and a C compiler
 	@scripts/test.sh $(PYTEST_ARGS)
 
 .PHONY: test-system
@@ -63,7 +63,7 @@ test-soak: setup test-setup ## Run hours of load and random faults; takes STAGE
 	@CASES=soak scripts/test-system.sh $(STAGE)
 
 .PHONY: test-setup
-test-setup:
+test-setup: setup
 	@scripts/test-setup.sh
 
 .PHONY: sim
@@ -135,7 +135,7 @@ up: ## Start four nodes and Prometheus with docker compose (creates .env once)
 	@scripts/compose-up.sh
 
 .PHONY: packages
-packages: setup ## Build a .deb and an .rpm with the systemd unit, in dist/
+packages: setup ## Build a .deb and an .rpm with Python and the systemd unit, in dist/
 	@scripts/packages.sh
 
 .PHONY: clean

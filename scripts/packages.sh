@@ -1,44 +1,56 @@
 #!/usr/bin/env bash
-# Builds dist/holdfast_VERSION_ARCHITECTURE.deb and, if rpmbuild is installed, the .rpm. They use the system's Python, so
-# build them on the target distribution. Each contains the pinned dependencies, the systemd unit, shell
-# completions and an SBOM.
+# Builds dist/holdfast_VERSION_ARCHITECTURE.deb and, if rpmbuild is installed, the .rpm. Each contains Python, the pinned
+# dependencies, the systemd unit, shell completions and an SBOM. Needs micromamba and a C compiler.
 #
 #   scripts/packages.sh [FOLDER]      # default: dist
 set -euo pipefail
 cd "$(dirname "$0")/.."
 out="$(realpath -m "${1:-dist}")"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)"
-system_python="$(readlink -f "$(command -v /usr/bin/python3 || command -v python3)")"
-python="$(basename "$system_python")" # python3.11
-minor="${python#python3.}"
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 root="$work/root" home="$work/root/opt/holdfast"
 
-echo "packages: installing for $python"
+echo "packages: installing Python"
+mkdir -p "$home" "$out"
+scripts/install-python.sh "$home/python" /opt/holdfast/python
+python="$home/python/bin/python$(cat .python-version)"
+
+echo "packages: installing Holdfast"
 # setuptools adds all that an earlier build left here to the wheel, including modules that have since been removed.
 rm -rf build/lib build/bdist.*
-mkdir -p "$root/opt" "$out"
-"$system_python" -m venv --without-pip "$home"
+"$python" -m venv --without-pip --without-scm-ignore-files "$home"
 .venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
   --constraint constraints.txt '.[brokers]'
-# Rewrite the paths from the staging directory to /opt/holdfast.
-find "$home/bin" -type f -delete
-printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"
-chmod 755 "$home/bin/holdfast"
-sed -i "s|$root||g" "$home/pyvenv.cfg"
-"$system_python" -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home/lib"
 
 echo "packages: generating the SBOM"
-cyclonedx_version=9.0.0
+cyclonedx_version=9.0.2
 sbom="var/tools/sbom-$cyclonedx_version"
-if ! [ -x "$sbom/bin/cyclonedx-py" ]; then
-  "$system_python" -m venv --clear --without-pip "$sbom"
+if ! "$sbom/bin/cyclonedx-py" --version >/dev/null 2>&1; then
+  .venv/bin/python -m venv --clear --without-pip "$sbom"
   .venv/bin/pip --disable-pip-version-check --python "$sbom/bin/python" install --quiet --no-compile \
     "cyclonedx-bom==$cyclonedx_version"
 fi
 mkdir -p "$home/share"
 "$sbom/bin/cyclonedx-py" environment --output-reproducible --output-file "$home/share/sbom.cdx.json" "$home/bin/python"
+
+# A node needs no build tools, terminal libraries or windows. bin/python does not use the shared libpython.
+micromamba remove --yes --quiet --force --prefix "$home/python" \
+  _openmp_mutex ca-certificates "ld_impl_linux-$(uname -m | sed s/x86_//)" libgomp libpython ncurses pip readline tk
+.venv/bin/python scripts/credit_python.py "$home/python" "$home/share"
+rm -rf "$home"/python/{conda-meta,include,man,share/{doc,man}} "$home"/python/lib/{*.a,cmake,pkgconfig} \
+  "$home"/python/lib/python3.*/{config-*,ensurepip,idlelib,tkinter,turtledemo}
+find "$home/python/bin" -mindepth 1 ! -path "$python" -delete
+strip "$python"
+ln -sf /etc/ssl/certs/ca-certificates.crt "$home/python/ssl/cert.pem"
+
+# Rewrite the paths from the staging directory to /opt/holdfast.
+find "$home/bin" -mindepth 1 -delete
+ln -s "../python/bin/${python##*/}" "$home/bin/python"
+printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"
+chmod 755 "$home/bin/holdfast"
+find "$home" -name __pycache__ -prune -exec rm -r {} +
+.venv/bin/python -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home"/{,python/}lib/python"$(cat .python-version)"
 
 install -Dm 644 deploy/packages/holdfast.service "$root/usr/lib/systemd/system/holdfast.service"
 install -Dm 600 deploy/packages/holdfast.env "$root/etc/holdfast/holdfast.env"
@@ -49,6 +61,8 @@ install_completion() { # SHELL FILE
 install_completion bash bash-completion/completions/holdfast
 install_completion fish fish/vendor_completions.d/holdfast.fish
 install_completion zsh zsh/vendor-completions/_holdfast
+sed -i "s|$root||g" "$home/pyvenv.cfg"
+chmod -R go-w "$home"
 mkdir -p "$root/usr/bin"
 ln -s /opt/holdfast/bin/holdfast "$root/usr/bin/holdfast"
 
@@ -63,7 +77,7 @@ Package: holdfast
 Version: $version
 Architecture: $architecture
 Maintainer: Holdfast maintainers
-Depends: python3 (>= 3.$minor), python3 (<< 3.$((minor + 1))), passwd
+Depends: ca-certificates, libc6 (>= 2.28), libstdc++6, passwd
 Recommends: libhighwayhash0
 Section: net
 Priority: optional
@@ -77,6 +91,7 @@ fi
 if command -v rpmbuild >/dev/null; then
   architecture="$(uname -m)"
   mv "$root/usr/share/zsh/vendor-completions" "$root/usr/share/zsh/site-functions" # only Debian reads the former
+  ln -sf /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem "$home/python/ssl/cert.pem"
   {
     cat <<END
 Name: holdfast
@@ -84,7 +99,7 @@ Version: $version
 Release: 1
 Summary: S3-compatible, erasure-coded storage cluster
 License: Apache-2.0
-Requires: python(abi) = 3.$minor, shadow-utils
+Requires: ca-certificates, glibc >= 2.28, libstdc++, shadow-utils
 Recommends: highwayhash
 AutoReqProv: no
 %description

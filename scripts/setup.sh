@@ -1,38 +1,35 @@
 #!/usr/bin/env bash
-# Creates .venv and installs the project into it. Repeats that only if pyproject.toml or constraints.txt changed.
+# Creates .venv and installs the project into it. Repeats that only if the dependencies or the Python version changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# A Python that was built without optimizations, as pyenv's is, gives way to the system's build of the same version.
-choose_python() {
-  local candidate check='import ensurepip, os, sys, sysconfig, venv
-built = sysconfig.get_config_var("CONFIG_ARGS") or ""
-optimized = "--enable-optimizations" in built or sys.base_prefix == "/usr"
-has_wheels = os.uname().machine == "x86_64" and sys.version_info < (3, 14)  # elsewhere pip compiles zfec
-can_install = has_wheels or os.path.exists(sysconfig.get_path("include") + "/Python.h")
-sys.exit(sys.version_info < (3, 11) or not optimized or not can_install)'
-  for candidate in python3 "/usr/bin/python$(python3 -c "$print_version" 2>/dev/null)"; do
-    if "$candidate" -c "$check" 2>/dev/null; then
-      echo "$candidate"
-      return
-    fi
-  done
-  echo python3
-}
-
-print_version='import sys; print("%d.%d" % sys.version_info[:2])'
-python="${PYTHON:-$(choose_python)}"
+version="$(cat .python-version)"
 stamp=.venv/.installed-for
 log=var/setup.log
 
-command -v "$python" >/dev/null || {
-  echo "setup: $python is missing: install Python 3.11 or newer (Debian: apt-get install python3 python3-venv)" >&2
-  exit 1
+is_suitable() { # INTERPRETER
+  [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null)" = "$version" ]
 }
-version="$("$python" -c "$print_version")"
-"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || {
-  echo "setup: $python is Python $version, and 3.11 or newer is needed: choose another interpreter, as in make PYTHON=python3.12 ..." >&2
-  exit 1
+
+choose_python() {
+  local candidate own=var/tools/python-$version
+  if [ -n "${PYTHON:-}" ]; then
+    is_suitable "$PYTHON" && python=$PYTHON && return
+    echo "setup: $PYTHON is not Python $version: choose another interpreter, as in make PYTHON=python$version ..." >&2
+    exit 1
+  fi
+  for candidate in "python$version" python3 "$own/bin/python"; do
+    is_suitable "$candidate" && python=$candidate && return
+  done
+  if ! command -v micromamba >/dev/null; then
+    echo "setup: Python $version is missing: install it or micromamba (see docs/start/install.md), then retry" >&2
+    exit 1
+  fi
+  echo "setup: installing Python $version into $own"
+  rm -rf "$own" "$own.new"
+  scripts/install-python.sh "$own.new" "$PWD/$own"
+  mv "$own.new" "$own" # an interrupted installation must not be found above
+  python=$own/bin/python
 }
 
 # pip compiles what it installs, but not the sources of an editable project. With PYTHONDONTWRITEBYTECODE set,
@@ -41,14 +38,15 @@ compile() { .venv/bin/python -m compileall -q chaos erasure iam locks node; }
 
 wanted="$(cat pyproject.toml constraints.txt | sha256sum | cut -d' ' -f1) python $version"
 if [ -x .venv/bin/holdfast ] && [ -f "$stamp" ] && [ "$(cat "$stamp")" = "$wanted" ] &&
-  .venv/bin/python -c '' 2>/dev/null; then
+  is_suitable .venv/bin/python; then
   compile
   exit 0
 fi
 
-if ! [ -x .venv/bin/pip ] || ! .venv/bin/python -c '' 2>/dev/null; then
+if ! [ -x .venv/bin/pip ] || ! is_suitable .venv/bin/python; then
+  choose_python
   "$python" -c 'import ensurepip, venv' 2>/dev/null || {
-    echo "setup: this Python cannot create environments: apt-get install python3-venv (Debian, Ubuntu), then retry" >&2
+    echo "setup: this Python cannot create environments: apt-get install python$version-venv (Debian, Ubuntu), then retry" >&2
     exit 1
   }
   echo "setup: creating .venv with Python $version"
@@ -84,8 +82,8 @@ if ! .venv/bin/pip install --disable-pip-version-check --progress-bar off \
   {
     echo "setup: pip failed with these messages; the full log is $log"
     sed -E '/^ *(Collecting|Downloading|Using cached|Requirement already satisfied|$)/d' "$log" | tail -n 25
-    if grep -q zfec "$log" && ! command -v gcc >/dev/null; then
-      echo "setup: zfec has no wheel for ARM64 or Python 3.14 and needs a compiler: apt-get install gcc libc6-dev python3-dev"
+    if grep -qE 'Failed (to build|building wheel for) zfec' "$log"; then
+      echo "setup: pip compiles zfec, which needs gcc, libc6-dev and, with a distribution's Python, python$version-dev"
     fi
   } >&2
   exit 1

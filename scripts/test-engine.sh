@@ -42,9 +42,9 @@ start_engine() {
 import_stand_ins() {
   local prometheus
   prometheus=$(grep -o 'prom/prometheus:\S*' "$(dirname "$0")/../docker-compose.yml")
-  tar -C "$engine/python" -c . | docker import -c 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' - python:3.11-slim
+  tar -C "$engine/python" -c . | docker import -c 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' - python:3.14-slim
   docker build --quiet --tag "$prometheus" --file - "$engine/prometheus" <<'END'
-FROM python:3.11-slim
+FROM python:3.14-slim
 COPY usr/bin/prometheus bin/busybox /usr/bin/
 RUN ln -s busybox /usr/bin/wget && install -d -o nobody /prometheus /var/lib/prometheus
 USER nobody

@@ -15,10 +15,10 @@ unavailable() { # REASON
 # The Python clients get a separate virtual environment, to keep their dependencies out of .venv.
 clients=var/tools/clients
 requirements=tests/compat/python-clients.txt
-"$clients/bin/pip" --version >/dev/null 2>&1 || rm -rf "$clients"
+"$clients/bin/pip" --version 2>/dev/null | grep -F "(python $(cat .python-version))" >/dev/null || rm -rf "$clients"
 if ! cmp -s "$requirements" "$clients/installed-for"; then
   echo "test-setup: installing the Python clients in $requirements"
-  if { [ -d "$clients" ] || "${PYTHON:-python3}" -m venv "$clients"; } &&
+  if { [ -d "$clients" ] || .venv/bin/python -m venv "$clients"; } &&
     timeout 1200 "$clients/bin/pip" install --disable-pip-version-check --quiet --no-deps --no-compile \
       --requirement "$requirements"; then
     cp "$requirements" "$clients/installed-for"

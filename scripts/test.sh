@@ -27,6 +27,8 @@ lint=$!
 
 # Warnings are errors, except those from the garbage collector, which would fail whichever test happens to be running.
 warnings=(-W error -W ignore::ResourceWarning -W default::pytest.PytestUnraisableExceptionWarning)
+# Hypothesis looks for references to its own random generator, and misses those that tests/conftest.py has frozen.
+warnings+=(-W "ignore:It looks like \`register_random")
 
 # The folders with the longest files come first, so that the workers finish together.
 pytest -m "not full and not system" "${warnings[@]}" -n auto --dist loadfile --no-loadscope-reorder \

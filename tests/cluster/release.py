@@ -48,7 +48,6 @@ def _extract(folder: Path, commit: str) -> Path:
             raise AssertionError(f"{commit} is not in this clone: {error.stderr!r}") from None
         pytest.skip("this is not a git clone, so it has no released commits")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(folder)
     # Otherwise the release would report the installed version as its own.
     version = tomllib.loads((folder / "pyproject.toml").read_text())["project"]["version"]

@@ -97,7 +97,6 @@ def start(world: DevCluster, manifest: dict[str, Any], scratch: Path) -> None:
 def unpack(path: Path, folder: Path, world: DevCluster) -> None:
     """Replaces the new cluster's drives with the archived ones."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(folder, (m for m in archive if m.name.startswith(f"{path.stem}/")))
     for node in world.numbers:
         new = world.members[node - 1].directory

@@ -419,7 +419,8 @@ def test_compressed_response_of_an_identity_provider(node):
             RoleName="web", AssumeRolePolicyDocument=json.dumps({"Statement": trust})
         )
         claims = {"iss": url, "aud": "app", "sub": "ann", "exp": int(time.time()) + 600}
-        token = jwt.encode(claims, ec.generate_private_key(ec.SECP256R1()), "ES256", {"kid": "k"})
+        key = jwt.Key.load(ec.generate_private_key(ec.SECP256R1()), "ES256")
+        token = jwt.encode(claims, key, "ES256", {"kid": "k"})
         with pytest.raises(ClientError, match="IDPCommunicationError"):
             node.client("sts").assume_role_with_web_identity(
                 RoleArn=role["Role"]["Arn"], RoleSessionName="ann", WebIdentityToken=token

@@ -55,8 +55,6 @@ def read_lower_bounds() -> dict[str, str]:
 @pytest.fixture(scope="module")
 def python() -> Iterator[Path]:
     """A new environment with this checkout. Indirect dependencies stay pinned, so that new releases change nothing."""
-    if sys.version_info[:2] != (3, 11):
-        pytest.skip("the oldest versions have no wheels for a newer Python")
     uv, bounds = find_program("uv"), read_lower_bounds()
     pins = [
         line

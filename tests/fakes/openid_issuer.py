@@ -89,4 +89,7 @@ class FakeIssuer:
             "exp": time.time() + 300,
         } | claims
         payload = {name: value for name, value in payload.items() if value is not None}
-        return jwt.encode(payload, key or self.keys[kid], algorithm=alg, headers={"kid": kid})
+        load = jwt.Key.from_secret if alg.startswith("HS") else jwt.Key.load
+        return jwt.encode(
+            payload, load(key or self.keys[kid], alg), algorithm=alg, headers={"kid": kid}
+        )

@@ -24,7 +24,7 @@ def mc(server, *words):
 
 def bearer(key: str, secret: str, **claims) -> dict[str, str]:
     claims = {"sub": key, "iss": "prometheus", "exp": int(time.time()) + 3600, **claims}
-    return {"Authorization": f"Bearer {jwt.encode(claims, secret, 'HS512')}"}
+    return {"Authorization": f"Bearer {jwt.encode(claims, jwt.Key.from_secret(secret, 'HS512'))}"}
 
 
 def scrape(server, path: str, headers: dict[str, str]) -> dict[str, float]:

@@ -190,10 +190,7 @@ class Adapter:
             broker.thaw()
 
     async def check_cancelled(self, broker: Broker, url: str, tls: ssl.SSLContext | None) -> None:
-        """Cancels `open` after more and more loop iterations, until it finishes first.
-
-        Python 3.11's `wait_for` can lose a cancellation.
-        """
+        """Cancels `open` after more and more loop iterations, until it finishes first."""
         loop = asyncio.get_running_loop()
         record = loop.get_exception_handler()
 

@@ -93,6 +93,7 @@ async def test_channel_preserves_error_classes_and_fails_pending_requests_on_clo
 
 
 # ---- the fork server -------------------------------------------------------------------------------
+@pytest.mark.filterwarnings("ignore:.* is multi-threaded")  # xdist's thread, which a node lacks
 def test_workers_are_forked_and_exit_with_the_fork_server() -> None:
     def work(message: bytes, descriptors: list[int]) -> None:
         os.write(descriptors[0], message + b" %d" % threading.active_count())

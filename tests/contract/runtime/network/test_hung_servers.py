@@ -137,7 +137,7 @@ async def test_tokens_of_a_hung_issuer_do_not_queue_or_block_another(
     verifier = IdTokenVerifier(HttpClient().get, Guard(CLOCK, SystemRng()), CLOCK)
 
     def verify(server):
-        token = jwt.encode({"iss": server.url}, Ed25519PrivateKey.generate(), "EdDSA")
+        token = jwt.encode({"iss": server.url}, jwt.Key.load(Ed25519PrivateKey.generate(), "EdDSA"))
         provider = Provider(url=server.url, clients=("app",), created_s=0)
         deadline = CLOCK.monotonic() + 120
         return asyncio.ensure_future(

@@ -88,7 +88,7 @@ async def test_a_lost_quorum_only_omits_the_series(monkeypatch) -> None:
 async def test_cached_series_are_not_shown_to_a_disabled_user() -> None:
     world = await make_world(1, "admin:Prometheus")
     series = make_series(world, Metrics(), is_public=False)
-    token = jwt.encode({"sub": "ann", "iss": "prometheus"}, ANN[1], "HS512")
+    token = jwt.encode({"sub": "ann", "iss": "prometheus"}, jwt.Key.from_secret(ANN[1], "HS512"))
     scope = {**ANONYMOUS, "headers": [(b"authorization", f"Bearer {token}".encode())]}
     assert b"bucket0" in await series.render(scope, 2, "")
     await world.ask("PUT", "set-user-status", accessKey="ann", status="disabled")
