@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Figures = dict[str, Any]
 
 
-def rotate(items: Sequence[T], round_number: int) -> list[T]:
+def rotate[T](items: Sequence[T], round_number: int) -> list[T]:
     first = round_number % len(items)
     return [*items[first:], *items[:first]]
 
 
-def interleave(items: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
+def interleave[T](items: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
     """Yields each turn with its round, from 0. The order rotates, so that caches and machine drift favour none."""
     return ((number, item) for number in range(rounds) for item in rotate(items, number))
 

@@ -123,7 +123,7 @@ class Connection:
                 if first is head and not refused:
                     for chunk in chunks:
                         self._send(sock, chunk, deadline, on_sent)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 pass  # the server may have rejected the request early; read its response
             response = self._read_response(sock, method, deadline, on_data, received)
         except OSError as error:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from chaos.environments import (
     ClusterEnvironment,
@@ -28,16 +28,17 @@ from chaos.lab.dns import DnsFault
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 
 MIB = 1 << 20
-E = TypeVar("E")
-Action = Callable[[E, Fault], object]
-Actions = Mapping[FaultKind, tuple[Action[E], Action[E]]]  # how to inject and to revert each fault
+type Action[E] = Callable[[E, Fault], object]
+type Actions[E] = Mapping[
+    FaultKind, tuple[Action[E], Action[E]]
+]  # how to inject and to revert each fault
 
 
-def _build_per_node_action(act: Callable[[E, int], object]) -> Action[E]:
+def _build_per_node_action[E](act: Callable[[E, int], object]) -> Action[E]:
     return lambda world, fault: [act(world, node) for node in fault.nodes]
 
 
-def _build_per_drive_action(act: Callable[[E, int, int, Fault], object]) -> Action[E]:
+def _build_per_drive_action[E](act: Callable[[E, int, int, Fault], object]) -> Action[E]:
     return lambda world, f: [act(world, node, drive, f) for node in f.nodes for drive in f.drives]
 
 

@@ -33,7 +33,7 @@ class RunningDevCluster(ClusterEnvironment):
         """Reads the permit file. Raises LabError if there is none."""
         try:
             permit = json.loads((self.directory / PERMIT_FILE).read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise LabError(
                 f"no cluster in {self.directory} allows fault injection: start it with "
                 "`holdfast dev --allow-chaos`"

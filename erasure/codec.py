@@ -290,7 +290,7 @@ def _load_isal() -> Any | None:
             library = _ffi.dlopen(name)
             if _agrees_with_zfec(library):
                 return library
-        except (OSError, AttributeError):  # not installed, or one of the two functions is missing
+        except OSError, AttributeError:  # not installed, or one of the two functions is missing
             continue
     return None
 

@@ -258,7 +258,7 @@ def _checksums(payload: memoryview, block_seed: int, piece_bytes: int, first: in
     count = -(-len(payload) // piece_bytes)
     # No bytecode runs per piece.
     pieces = map(payload.__getitem__, _piece_slices(count, piece_bytes))
-    return b"".join(map(xxh3_128_digest, pieces, range(seed, seed + count)))
+    return b"".join(map(xxh3_128_digest, pieces, range(seed, seed + count), strict=False))
 
 
 @lru_cache(maxsize=32)

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
-from typing import TypeAlias
 
 from .canonical import (
     ALGORITHM,
@@ -26,7 +25,7 @@ from .errors import AuthError
 MAX_AUTHORIZATION_BYTES = 8192
 MAX_SIGNED_HEADERS = 128
 
-_ErrorMaker: TypeAlias = Callable[[str, Mapping[str, str] | None], AuthError]
+type _ErrorMaker = Callable[[str, Mapping[str, str] | None], AuthError]
 
 _HEX64 = re.compile(r"[0-9a-f]{64}")
 _SIGNED_HEADERS = re.compile(r"[!#$%&'*+.^_`|~0-9a-z\-]+(?:;[!#$%&'*+.^_`|~0-9a-z\-]+)*")
@@ -266,7 +265,7 @@ def _parse_date_header(value: str) -> str:
     try:
         when = parsedate_to_datetime(value)
         return when.replace(tzinfo=when.tzinfo or UTC).astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
-    except (TypeError, ValueError, IndexError, OverflowError):
+    except TypeError, ValueError, IndexError, OverflowError:
         return _check_amz_date("")
 
 

@@ -28,7 +28,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import TypeAlias
 
 from .errors import MalformedPolicy
 from .patterns import (
@@ -46,8 +45,8 @@ from .sized_cache import NameCache
 _NUMBER = re.compile(r"[+-]?[0-9]{1,40}(?:\.[0-9]{1,40})?(?:[eE][+-]?[0-9]{1,3})?")
 
 # Tests one request value against all policy values. None means no match, with one policy value unresolved.
-Test: TypeAlias = Callable[[str, Context], bool | None]
-Maker: TypeAlias = Callable[[Sequence[str], bool], Test]
+type Test = Callable[[str, Context], bool | None]
+type Maker = Callable[[Sequence[str], bool], Test]
 
 
 class Quantifier(StrEnum):
@@ -188,13 +187,13 @@ def _make_comparison_test_compiler(
     def make(values: Sequence[str], variables: bool) -> Test:
         try:
             bounds = [parse(value) for value in values]
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise MalformedPolicy(f"{list(values)} must be {what}") from None
 
         def test(value: str, context: Context) -> bool:
             try:
                 number = parse(value)
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 return False
             return any(compare(number, bound) for bound in bounds)
 
@@ -218,13 +217,13 @@ def _compile_bool_test(values: Sequence[str], variables: bool) -> Test:
 def _compile_binary_test(values: Sequence[str], variables: bool) -> Test:
     try:
         wanted = frozenset(base64.b64decode(value, validate=True) for value in values)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise MalformedPolicy(f"{list(values)} must be base64") from None
 
     def test(value: str, context: Context) -> bool:
         try:
             return base64.b64decode(value, validate=True) in wanted
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             return False
 
     return test

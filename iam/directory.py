@@ -7,7 +7,7 @@ Policy operations are in ``policies`` and MFA devices in ``mfa``. A holder is a 
 from __future__ import annotations
 
 import re
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -69,8 +69,6 @@ _IMPORTED_KEY_ID = re.compile(_TEXT)
 _IMPORTED_SECRET_BYTES = range(8, 4097)
 
 _PATH = re.compile(r"/|/[!-~]{1,510}/")
-
-_T = TypeVar("_T", bound=User | Group | Role | Policy | MfaDevice | MasterKey | Account | Provider)
 
 
 # ---- users and access keys ----------------------------------------------------------------------
@@ -386,7 +384,9 @@ def _replace_access_key(directory: Directory, key: AccessKey) -> Directory:
     return update_holder(directory, user, access_keys=keys)
 
 
-def replace_by_name(items: tuple[_T, ...], new: _T) -> tuple[_T, ...]:
+def replace_by_name[
+    T: User | Group | Role | Policy | MfaDevice | MasterKey | Account | Provider,
+](items: tuple[T, ...], new: T) -> tuple[T, ...]:
     return tuple(new if item.name == new.name else item for item in items)
 
 

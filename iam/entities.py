@@ -12,7 +12,6 @@ import json
 from collections.abc import Mapping
 from enum import StrEnum
 from functools import lru_cache
-from typing import TypeAlias
 
 import msgspec
 
@@ -50,8 +49,8 @@ class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
         return f"AccessKey(id={self.id!r}, status={self.status.value})"
 
 
-Tags: TypeAlias = tuple[tuple[str, str], ...]  # names and values
-Ids: TypeAlias = tuple[tuple[str, str], ...]  # principals as a policy names them, and their ids
+type Tags = tuple[tuple[str, str], ...]  # names and values
+type Ids = tuple[tuple[str, str], ...]  # principals as a policy names them, and their ids
 
 
 class InlinePolicy(msgspec.Struct, frozen=True, kw_only=True):
@@ -135,7 +134,7 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     principals: Ids | None = None
 
 
-Holder: TypeAlias = User | Group | Role
+Holder = User | Group | Role
 
 
 def derive_unique_id(prefix: str, account: str, name: str, created_s: float) -> str:

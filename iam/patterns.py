@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TypeAlias
 
 from .errors import AuthError, MalformedPolicy
 from .sized_cache import CACHE_BYTES, NameCache, sized_cache
@@ -26,8 +25,8 @@ _MAX_CACHED_REGEX = 512  # characters
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 _VARIABLE_BODY = re.compile(r"\s*([A-Za-z0-9:/_.@=+\-]+)\s*(?:,\s*'([^']*)'\s*)?")
 
-Matcher: TypeAlias = Callable[[str], bool]
-ContextValue: TypeAlias = str | Sequence[str]
+type Matcher = Callable[[str], bool]
+type ContextValue = str | Sequence[str]
 
 
 class Wildcard(Enum):
@@ -41,7 +40,7 @@ class Variable:
     default: str | None
 
 
-Token: TypeAlias = str | Wildcard | Variable
+Token = str | Wildcard | Variable
 
 
 def normalize_condition_key(key: str) -> str:

@@ -143,7 +143,7 @@ def _decode_policy(encoded: str) -> dict[str, object]:
         raise _invalid_policy_error(f"it is larger than {MAX_POLICY_BYTES} bytes.")
     try:
         document = json.loads(base64.b64decode(encoded, validate=False))
-    except (binascii.Error, ValueError, RecursionError):
+    except binascii.Error, ValueError, RecursionError:
         raise _invalid_policy_error("Invalid JSON.") from None
     if not isinstance(document, dict):
         raise _invalid_policy_error("Invalid JSON: not an object.")
@@ -158,7 +158,7 @@ def _parse_expiration(value: object) -> float:
             raise ValueError
         when = datetime.fromisoformat(value)
         return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise _invalid_policy_error(f"Invalid 'expiration' value: {value[:64]!r}") from None
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -16,27 +15,26 @@ LEAF_BYTES = 4096  # a larger leaf is split, unless it has only one row
 FANOUT = 64
 ROWS_PER_STEP = 32
 
-_T = TypeVar("_T")
 # A long computation that yields after each small piece of work, so that its caller can do other work in between.
-Steps: TypeAlias = Generator[None, None, _T]
-RowChanges: TypeAlias = Mapping[bytes, bytes | None]  # None deletes the row
+type Steps[T] = Generator[None, None, T]
+type RowChanges = Mapping[bytes, bytes | None]  # None deletes the row
 
 # A leaf, or the lowest key of each child and the children.
-_Node: TypeAlias = "bytes | tuple[tuple[bytes, ...], tuple[_Node, ...]]"
-_Entry: TypeAlias = tuple[bytes, _Node]  # a node with its lowest key
+type _Node = bytes | tuple[tuple[bytes, ...], tuple[_Node, ...]]
+type _Entry = tuple[bytes, _Node]  # a node with its lowest key
 
 _encode_leaf = msgspec.msgpack.Encoder().encode
 _decode_leaf = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
 _EMPTY_LEAF = _encode_leaf({})
 
 
-def run_steps(steps: Steps[_T]) -> _T:
+def run_steps[T](steps: Steps[T]) -> T:
     """Runs all steps without a pause and returns their result."""
     while True:
         try:
             next(steps)
         except StopIteration as end:
-            result: _T = end.value
+            result: T = end.value
             return result
 
 
@@ -167,7 +165,7 @@ def _build_inner_nodes(entries: list[_Entry]) -> list[_Entry]:
     return nodes
 
 
-def _split_evenly(items: list[_T], parts: int) -> list[list[_T]]:
+def _split_evenly[T](items: list[T], parts: int) -> list[list[T]]:
     count = len(items)
     parts = min(parts, count)
     return [items[count * part // parts : count * (part + 1) // parts] for part in range(parts)]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -17,7 +16,7 @@ from .entities import ACCOUNT_ID, MasterKey, MfaDevice
 from .row_map import ROWS_PER_STEP, RowChanges, RowMap, Steps
 from .rows import SEPARATOR, Header, Index, RowEditor, read_header, scan_table
 
-Range: TypeAlias = tuple[bytes, bytes]  # the first key and the end; an empty end means none
+type Range = tuple[bytes, bytes]  # the first key and the end; an empty end means none
 _DIGEST_BYTES = 16
 _NOUNS = {
     layout.USERS.table: "user",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -30,7 +30,7 @@ from .entities import (
 from .errors import AccessKeyExists
 from .row_map import RowMap, Steps
 
-Entity: TypeAlias = User | Group | Role | Policy | Provider | MfaDevice | MasterKey | AccountRecord
+Entity = User | Group | Role | Policy | Provider | MfaDevice | MasterKey | AccountRecord
 E = TypeVar("E", bound=Entity)
 
 SEPARATOR = "\0"  # between the parts of a key; no name contains it, and it sorts first

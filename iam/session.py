@@ -98,12 +98,12 @@ def open_session(token: str, keys: Sequence[bytes]) -> Session | None:
         return None
     try:
         sealed = base64.b64decode(token.encode("ascii"), altchars=b"-_", validate=True)
-    except (UnicodeEncodeError, binascii.Error, ValueError):
+    except UnicodeEncodeError, binascii.Error, ValueError:
         return None
     for key in keys:
         try:
             return msgspec.msgpack.decode(open_sealed(key, sealed, _AAD), type=Session)
-        except (SealBroken, msgspec.DecodeError):
+        except SealBroken, msgspec.DecodeError:
             continue
     return None
 

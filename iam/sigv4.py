@@ -163,7 +163,7 @@ def _check_credential_scope(
 def _check_request_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:
     try:
         when_s = _parse_recent_date(auth.amz_date)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise AuthError(
             "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"
         ) from None

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache, wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 CACHE_BYTES = 32 * 1024 * 1024
-
-_F = TypeVar("_F", bound=Callable[..., Any])
-_V = TypeVar("_V")
 
 
 def estimate_policy_bytes(text: str) -> int:
@@ -20,12 +17,12 @@ def estimate_policy_bytes(text: str) -> int:
     return 8 * len(text) + 200 * sum(map(text.count, '"*?$\\'))
 
 
-def sized_cache(
+def sized_cache[F: Callable[..., Any]](
     max_entries: int, size_of: Callable[[Any], int], max_bytes: int = CACHE_BYTES
-) -> Callable[[_F], _F]:
+) -> Callable[[F], F]:
     """Like `lru_cache`. `size_of` estimates an entry's bytes from the function's first argument."""
 
-    def decorate(function: _F) -> _F:
+    def decorate(function: F) -> F:
         added = 0
 
         @lru_cache(maxsize=max_entries)
@@ -40,25 +37,25 @@ def sized_cache(
                 added = size
             return result
 
-        return cast(_F, cached)
+        return cast(F, cached)
 
     return decorate
 
 
-def parsed_text_cache(max_entries: int) -> Callable[[_F], _F]:
+def parsed_text_cache[F: Callable[..., Any]](max_entries: int) -> Callable[[F], F]:
     """For a function that parses its first argument, a stored document."""
     return sized_cache(max_entries, lambda text: 4 * len(text), CACHE_BYTES // 4)
 
 
-class NameCache(dict[str, _V]):
+class NameCache[V](dict[str, V]):
     """Maps a name to `function(name)`, so that a hit runs no Python code. Long names are not kept."""
 
     MAX_NAMES, MAX_CHARACTERS = 1024, 64
 
-    def __init__(self, function: Callable[[str], _V]) -> None:
+    def __init__(self, function: Callable[[str], V]) -> None:
         self._function = function
 
-    def __missing__(self, name: str) -> _V:
+    def __missing__(self, name: str) -> V:
         value = self._function(name)
         if len(name) <= self.MAX_CHARACTERS:
             if len(self) >= self.MAX_NAMES:
@@ -67,12 +64,12 @@ class NameCache(dict[str, _V]):
         return value
 
 
-class SizedDict(dict[str, _V]):
+class SizedDict[V](dict[str, V]):
     """A cache that is read as a dictionary and filled with `store`."""
 
     _added = 0
 
-    def store(self, key: str, value: _V, size_bytes: int, max_entries: int) -> None:
+    def store(self, key: str, value: V, size_bytes: int, max_entries: int) -> None:
         self._added += size_bytes
         # Entries share compiled policies with each other, so their sizes overstate the total.
         if self._added > 2 * CACHE_BYTES or len(self) >= max_entries:

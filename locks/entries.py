@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from locks.messages import Granted, LockMode, Owner, Refused
 
-AttemptKey: TypeAlias = tuple[Owner, tuple[str, ...]]  # owner and resources
+type AttemptKey = tuple[Owner, tuple[str, ...]]  # owner and resources
 
 
 class Queued(NamedTuple):

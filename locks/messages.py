@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import IntEnum
-from typing import TypeAlias
 
 import msgspec
 
@@ -138,9 +137,9 @@ class Locks(msgspec.Struct, array_like=True, frozen=True, tag=20):
     complete: bool = True
 
 
-Request: TypeAlias = Acquire | Release | Refresh | ListLocks | ForceRelease | GetTable
-Reply: TypeAlias = Granted | Refused | Released | Refreshed | Locks
-Message: TypeAlias = Request | Reply
+Request = Acquire | Release | Refresh | ListLocks | ForceRelease | GetTable
+Reply = Granted | Refused | Released | Refreshed | Locks
+Message = Request | Reply
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)

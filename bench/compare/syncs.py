@@ -6,12 +6,10 @@ import shutil
 import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from bench.cluster import START_TIMEOUT_S, ClusterFailed
 from chaos.lab.linux_helpers import run_command
 
-T = TypeVar("T")
 # Unlike those of fsync and fdatasync, these tracepoints also count writes to files that were opened with O_DSYNC.
 _TRACEPOINTS = {"ext4": "ext4:ext4_sync_file_enter", "xfs": "xfs:xfs_file_fsync"}
 
@@ -30,7 +28,7 @@ def find_tracepoint(folder: Path) -> str:
     return tracepoint
 
 
-def count_syncs(pids: Sequence[int], folder: Path, work: Callable[[], T]) -> tuple[int, T]:
+def count_syncs[T](pids: Sequence[int], folder: Path, work: Callable[[], T]) -> tuple[int, T]:
     """Returns how often the processes synced a file or directory during `work`, and its result."""
     options = ["-x,", "-e", find_tracepoint(folder), "-p", ",".join(map(str, pids))]
     pipe = subprocess.PIPE

@@ -176,7 +176,7 @@ def format_table(results: Sequence[CaseResult]) -> str:
             rows.append((*lead, label, smaller, larger, ratio, figure.target, verdict))
             lead = ("", "")
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    lines = ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
     lines += [f"{result.name} FAILED: {result.error}" for result in results if result.error]
     return "\n".join(lines)
 

@@ -10,9 +10,6 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 CLONE_NEWNET = 0x40000000
 libc = ctypes.CDLL(None, use_errno=True)
@@ -43,7 +40,7 @@ def process_start_time(pid: int) -> str | None:
     return None if rest[0] == "Z" else rest[19]
 
 
-def wait_until(test: Callable[[], T], timeout_s: float, what: str, step_s: float = 0.005) -> T:
+def wait_until[T](test: Callable[[], T], timeout_s: float, what: str, step_s: float = 0.005) -> T:
     """Returns the first true value of `test`. Raises LabError after `timeout_s` seconds."""
     end = time.monotonic() + timeout_s
     while not (value := test()):

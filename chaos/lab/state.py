@@ -20,12 +20,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 
 from .linux_helpers import LabError, process_start_time, wait_until
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 HERE = Path(__file__).resolve().parent
 SUBNET = "10.231.0"
@@ -64,10 +61,9 @@ class HasLabContext(Protocol):
     def context(self) -> LabContext: ...
 
 
-S = TypeVar("S", bound=HasLabContext)
-
-
-def with_locked_state(method: Callable[Concatenate[S, P], R]) -> Callable[Concatenate[S, P], R]:
+def with_locked_state[S: HasLabContext, **P, R](
+    method: Callable[Concatenate[S, P], R],
+) -> Callable[Concatenate[S, P], R]:
     """Decorates a method so that it runs under the inter-process lock and saves the state afterwards."""
 
     @functools.wraps(method)
@@ -143,7 +139,7 @@ class LabContext:
         """Loads the saved state. Returns False if there is none."""
         try:
             self.state = LabState(**json.loads((self.dir / "state.json").read_text()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         return True
 

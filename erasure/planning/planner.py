@@ -82,7 +82,7 @@ class _Search:
             map(self._domains.allows, self._sources)
         )
         self._present_bytes = measure_capacity(drives, current) if self._is_valid else 0
-        staying = sum(map(min, sum_loads(self._sources, len(drives)), self._sizes))
+        staying = sum(map(min, sum_loads(self._sources, len(drives)), self._sizes, strict=False))
         self._min_movement = max(geometry.n * POINTS - staying, self._min_share) / geometry.k
 
     def run(self) -> Plan:

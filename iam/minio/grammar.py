@@ -60,7 +60,7 @@ def rewrite_bucket_policy(source: bytes, bucket: str) -> RewrittenPolicy | None:
         # Conditions compare numbers as they are written.
         given = json.loads(source.decode(), object_pairs_hook=_to_dict, parse_float=str)
         document = correct_element_case(given)
-    except (ValueError, RecursionError, MalformedPolicy):
+    except ValueError, RecursionError, MalformedPolicy:
         return None
     if not isinstance(document, dict) or not document.get("Version"):
         return None

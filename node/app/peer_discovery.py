@@ -141,7 +141,7 @@ class PeerDiscovery:
             async with asyncio.timeout(PROBE_TIMEOUT_S + core.membership.timeout_extension_s):
                 reply = await probes.send_probe(core.machine.wire, self._me.keys, address, probe)
             return self._record_reply(address, reply)
-        except (HoldfastError, TimeoutError):
+        except HoldfastError, TimeoutError:
             return False  # the links report why a peer is unreachable
 
     def _record_reply(self, address: str, reply: pb.ProbeReply) -> bool:

@@ -206,6 +206,6 @@ def _read_contents(path: str) -> Contents | None:
     try:
         stored = decode_format(folder_files.read_format(path))
         record = read_slot_record(path, bytes.fromhex(stored.drive_id))
-    except (DriveError, FormatError):
+    except DriveError, FormatError:
         return None
     return stored, {each.hex(): at for each, at in record.places.items() if each in record.slots}

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import repeat
 from operator import attrgetter
-from typing import LiteralString, TypeAlias, cast
+from typing import LiteralString, cast
 
 import msgspec
 
@@ -33,7 +33,7 @@ class Xml(msgspec.Struct, frozen=True, gc=False):
         return (prolog + self.markup).encode("utf-8", "replace")
 
 
-Content: TypeAlias = Xml | list[Xml] | str | int | None
+type Content = Xml | list[Xml] | str | int | None
 EMPTY = Xml("")
 
 

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, wraps
-from typing import Annotated, TypeVar
+from typing import Annotated
 from urllib.parse import quote
 
 import typer
@@ -24,7 +24,6 @@ from node.cli.client import (
 )
 from node.cli.terminal_output import make_plain_console, make_table, print_document
 
-T = TypeVar("T")
 Command = Callable[..., None]
 Query = tuple[tuple[str, str], ...]
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, for scripts.")]
@@ -60,7 +59,7 @@ class AdminApi:
         client = AdminClient(self.config)
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
 
-    def fetch(
+    def fetch[T](
         self, model: type[T], method: str, path: str, body: object = None, *, query: Query = ()
     ) -> T:
         """Sends a request, and returns its response as a class of `responses`."""
@@ -74,7 +73,7 @@ class AdminApi:
             page = self.request("GET", path, query=(("after", after),))
             yield page
 
-    def fetch_all(self, model: type[T], collection: str, cursor_field: str = "name") -> list[T]:
+    def fetch_all[T](self, model: type[T], collection: str, cursor_field: str = "name") -> list[T]:
         return [
             decode_response(model, row) for row in self.fetch_all_pages(collection, cursor_field)
         ]

@@ -7,7 +7,7 @@ import json
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,7 +25,6 @@ from node.cli.request_errors import parse_admin_error
 if TYPE_CHECKING:  # help needs neither TLS nor http.client
     import ssl
 
-T = TypeVar("T")
 
 TIMEOUT_S = 10.0
 _READ_RETRIES = 2
@@ -110,7 +109,7 @@ class AdminClient:
         return send()
 
 
-def decode_response(model: type[T], document: object) -> T:
+def decode_response[T](model: type[T], document: object) -> T:
     """Converts JSON to a class of `responses`, ignoring unknown fields. Raises RequestFailed if it does not fit."""
     try:
         return msgspec.convert(document, model, str_keys=True)

@@ -208,7 +208,7 @@ def _find_credentials(
 
     try:
         variables = read_env_file(PACKAGE_ENV_FILE)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return node, None
     values = _resolve_settings(variables, None, "s3_listen", *_CREDENTIALS)
     port = values["s3_listen"][1] if "s3_listen" in values else get_port(DEFAULT_ENDPOINT)

@@ -80,7 +80,7 @@ def read_url_file(path: str | None) -> tuple[str, str] | None:
     try:
         with open(path) as file:
             s3, console = file.read().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return s3, console
 
@@ -97,7 +97,7 @@ def _request_status(endpoint: str, target: str) -> int:
         ):
             connection.sendall(head.encode())
             status = re.match(rb"HTTP/1\.[01] (\d{3})", response.readline(256))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return int(status[1]) if status else 0
 

@@ -8,7 +8,7 @@ import os
 import tarfile
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import typer
 
@@ -19,8 +19,6 @@ from node.cli.admin_requests import AdminApi, Query
 from node.cli.client import RequestFailed, decode_response
 from node.cli.terminal_output import print_line
 from node.runtime.system.system_resources import SystemClock
-
-T = TypeVar("T")
 
 # Cluster-wide reports, which the contacted node provides.
 _CLUSTER_REPORTS = {"cluster.json": "/cluster", "repair.json": "/heal", "scrub.json": "/heal/scrub"}
@@ -44,7 +42,7 @@ def write_support_bundle(
     files: dict[str, str] = {}
     problems: dict[str, str] = {}
 
-    def get(model: type[T], what: str, path: str, query: Query = ()) -> T | None:
+    def get[T](model: type[T], what: str, path: str, query: Query = ()) -> T | None:
         try:
             return api.fetch(model, "GET", path, query=query)
         except RequestFailed as error:

@@ -150,7 +150,7 @@ async def _fetch_quota(source: Source) -> str:
     try:
         response = await source.fetch_quota()
         reported = msgspec.json.decode(response.body, type=dict[str, object])
-    except (TargetFailed, msgspec.DecodeError):
+    except TargetFailed, msgspec.DecodeError:
         return ""
     if response.status in (401, 403) and "Code" in reported:
         raise CodedError(

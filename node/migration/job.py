@@ -53,7 +53,7 @@ class TaskCounters(msgspec.Struct, frozen=True):
 
     def __add__(self, other: TaskCounters) -> TaskCounters:
         mine, others = msgspec.structs.astuple(self), msgspec.structs.astuple(other)
-        return TaskCounters(*map(int.__add__, mine, others))
+        return TaskCounters(*map(int.__add__, mine, others, strict=False))
 
 
 class KeyRange(msgspec.Struct, frozen=True):

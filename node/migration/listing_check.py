@@ -192,7 +192,7 @@ async def _fetch_source_page(
                 version, size = one.findtext("VersionId") or NULL, int(one.findtext("Size") or 0)
                 by_key.setdefault(key, []).append(_SourceEntry(key, version, size))
         is_truncated = {"true": True, "false": False}[root.findtext("IsTruncated", "").lower()]
-    except (ClientError, ValueError, KeyError):
+    except ClientError, ValueError, KeyError:
         raise TargetFailed("the source returned a listing that cannot be read") from None
     if not is_truncated:
         return by_key, {}

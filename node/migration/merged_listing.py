@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
 
 from node.base.limits import MAX_LIST_KEYS
 from node.base.model.listings import (
@@ -34,7 +33,6 @@ from node.services.buckets.paged_scan import PageTimer
 from node.services.buckets.version_listing import versions_after_marker
 from node.services.objects.store import ObjectStore
 
-T = TypeVar("T")
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions
 
 
@@ -108,7 +106,7 @@ class MergedListing:
         last = await self._fill_page(job, request, timer, rows, select_shown, hides_markers=False)
         return _to_version_listing(rows, request.limit, last)
 
-    async def _fill_page(
+    async def _fill_page[T](
         self,
         job: MigrationJob,
         request: ListRequest,

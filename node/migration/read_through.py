@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from typing import TypeVar
 
 from node.base.errors import (
     BucketNotEmpty,
@@ -69,8 +68,7 @@ from node.services.objects.version_reader import resolve_range
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB
 _SOURCE_READ_ATTEMPTS = 5  # each failed one means that a client has changed the key at the source
-T = TypeVar("T")
-StreamFromSource = Callable[[OnDemandCopyPlan], Awaitable[T]]
+type StreamFromSource[T] = Callable[[OnDemandCopyPlan], Awaitable[T]]
 
 
 class _Needs(Enum):
@@ -117,7 +115,7 @@ class ReadThroughStore(ObjectStore):
         if conditions and await self._is_migrating(bucket, deadline):
             await self._fetcher.ensure_record(bucket, key, "", deadline=deadline)
 
-    async def _run_with_source_fallback(
+    async def _run_with_source_fallback[T](
         self,
         bucket: str,
         key: str,
@@ -130,10 +128,10 @@ class ReadThroughStore(ObjectStore):
         """Calls `attempt`, and again after fetching what it `needs`. `stream` serves a version from the source."""
         try:
             return await attempt()
-        except (LatestIsDeleteMarker, IsDeleteMarker):
+        except LatestIsDeleteMarker, IsDeleteMarker:
             await self._raise_if_blocking_marker(bucket, key, version, deadline)
             raise
-        except (NoSuchKey, NoSuchVersion, DataAtSource):
+        except NoSuchKey, NoSuchVersion, DataAtSource:
             if not await self._is_migrating(bucket, deadline):
                 raise
         if needs is _Needs.RECORD:
@@ -188,7 +186,7 @@ class ReadThroughStore(ObjectStore):
                 byte_range=ByteRange(first=start, last=end - 1),
                 deadline=self._local.cluster.clock.monotonic() + MIGRATION_DEADLINE_S,
             )
-        except (ClientError, DataAtSource):
+        except ClientError, DataAtSource:
             return None
         try:
             if (reader.record.etag, reader.record.mtime_ns) != (version.etag, version.mtime_ns):

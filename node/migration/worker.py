@@ -191,7 +191,7 @@ class MigrationWorker:
             if key_range is None:
                 return False
             await self._run_range(job, source, key_range)
-        except (TargetFailed, TargetDown):
+        except TargetFailed, TargetDown:
             if (now := self._clock.monotonic()) - began >= SLOW_FAILURE_S:
                 self._yields_until[job.target], self._busy_at = now + MIGRATION_YIELD_S, now
             raise

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.base.errors import HoldfastError
-
-T = TypeVar("T")
 
 
 class Clock(Protocol):
@@ -30,11 +28,11 @@ class Rng(Protocol):
 
     def uniform(self, low: float, high: float) -> float: ...
 
-    def choice(self, items: Sequence[T]) -> T: ...
+    def choice[T](self, items: Sequence[T]) -> T: ...
 
 
 class CpuExecutor(Protocol):
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Runs CPU-heavy work that releases the GIL in a thread."""
         ...
 

@@ -59,7 +59,7 @@ def find_replacement(path: str) -> bytes:
         if (int.from_bytes(found) ^ int.from_bytes(copy)).bit_count() == 1:
             return copy
         json.loads(found)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # With parity the drive is rebuilt instead, and its operator may be emptying it for that right now.
         return copy if folder_files.has_no_parity(copy) else b""
     return b""

@@ -105,7 +105,7 @@ class MultiWorkerServer(DriveServer):
             try:
                 if frames := caller.inbox.receive():
                     received.append(self._tag_frames_with_caller(caller.number, frames))
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 selector.unregister(caller.connection)
                 self._disconnect(caller)
         if received:

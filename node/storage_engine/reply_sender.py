@@ -33,7 +33,7 @@ class ReplySender:
                 return
             try:
                 self._send_or_queue(data)
-            except (OSError, RuntimeError):  # the latter if no thread can start
+            except OSError, RuntimeError:  # the latter if no thread can start
                 self._shut_down()
 
     def close(self) -> None:

@@ -40,7 +40,7 @@ def release_slot(path: str, folder: str, slot_id: bytes, origin: SlotOrigin) -> 
     name = f"slot-{slot_id.hex()}-{os.urandom(4).hex()}"
     try:
         is_empty = list_live_records(folder, b"") == UnverifiedPage()
-    except (DriveError, OSError):  # the node's check tries again, and reports it
+    except DriveError, OSError:  # the node's check tries again, and reports it
         is_empty = False
     if is_empty:
         _delete(path, folder, name, origin)
@@ -127,7 +127,7 @@ def _read_origin(folder: str) -> SlotOrigin:
     data = folder_files.read_small_file(folder, _ORIGIN_NAME)
     try:
         return msgspec.json.decode(data, type=SlotOrigin)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return SlotOrigin()
 
 

@@ -81,7 +81,7 @@ def parse_origins(data: bytes) -> dict[bytes, SlotOrigin]:
     try:
         layout = msgspec.json.decode(data, type=_Layout)
         return (_find_origins if layout.sets else _find_first_origins)(layout, layout.drive_id)
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return {}
 
 
@@ -136,6 +136,6 @@ def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
             ),
             is_member=any(drive.id == me and drive.state != "lost" for drive in layout.drives),
         )
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return None
     return found if layout.sets else None

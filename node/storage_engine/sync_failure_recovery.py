@@ -53,7 +53,7 @@ def quarantine_corrupt_files(
                 verify_all_blocks(opened.fileno(), data_id)
         except FileNotFoundError:
             continue  # deleted, or lost, which the redundancy scan detects
-        except (OSError, DriveError):
+        except OSError, DriveError:
             try:
                 os.rename(file, os.path.join(path, folder_files.QUARANTINE, os.path.basename(file)))
             except OSError as error:

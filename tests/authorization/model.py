@@ -15,7 +15,7 @@ class Policy:
     kind: str  # inline, managed, bucket, trust, session or key
     name: str
     statements: list
-    holder: "Identity | Bucket | None" = None
+    holder: Identity | Bucket | None = None
     account: str = ""  # of a managed policy
     # ARNs of the principals that were deleted since the policy was saved.
     deleted: set = field(default_factory=set)
@@ -98,7 +98,7 @@ class Caller:
     kind: str
     account: str | None = None
     identity: Identity | None = None
-    source: "Caller | None" = None  # the caller that requested these temporary credentials
+    source: Caller | None = None  # the caller that requested these temporary credentials
     session_name: str = ""
     session_policies: list = field(default_factory=list)
     key_policy: Policy | None = None

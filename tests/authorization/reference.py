@@ -276,7 +276,9 @@ COMPARISONS = {
     "StringEquals": lambda actual, value: actual == value,
     "StringEqualsIgnoreCase": lambda actual, value: actual.lower() == value.lower(),
     "StringLike": is_like,
-    "ArnLike": lambda actual, value: all(map(is_like, actual.split(":", 5), value.split(":", 5))),
+    "ArnLike": lambda actual, value: all(
+        map(is_like, actual.split(":", 5), value.split(":", 5), strict=False)
+    ),
     "Bool": lambda actual, value: actual == value,
     "NumericLessThan": lambda actual, value: int(actual) < int(value),
     "IpAddress": lambda actual, value: ipaddress.ip_address(actual) in ipaddress.ip_network(value),

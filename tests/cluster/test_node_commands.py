@@ -44,7 +44,7 @@ class Writer(threading.Thread):
             self.clients[(attempt + len(self.written)) % 4].put_object(
                 Bucket="bucket", Key=key, Body=key.encode()
             )
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 

@@ -48,7 +48,7 @@ class Writers:
         try:
             client = self.clients[attempt % len(self.clients)]
             client.put_object(Bucket="storm", Key=key, Body=key.encode())
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 

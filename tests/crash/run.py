@@ -225,7 +225,7 @@ async def _tolerant(work: Awaitable[object]) -> None:
     """Awaits `work`, ignoring the errors that a power-off causes."""
     try:
         await work
-    except (NodePoweredOff, Unavailable, TimeoutError):
+    except NodePoweredOff, Unavailable, TimeoutError:
         return
     except asyncio.CancelledError:
         task = asyncio.current_task()

@@ -15,7 +15,7 @@ import os
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 from erasure.frame import encode_all_inline
@@ -36,7 +36,6 @@ from tests.sim.drive import SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.filesystem import Inode
 from tests.sim.loop import SimProcess, run
 
-T = TypeVar("T")
 KIB = 1024
 DRIVE, SLOT = bytes(range(1, 17)), 2
 FORMAT = json.dumps(
@@ -317,7 +316,7 @@ class SegmentDrive:
         assert find_accounting_errors(self.catalog) == []
 
 
-def run_on_drive(
+def run_on_drive[T](
     scenario: Callable[[SegmentDrive], Awaitable[T]],
     *,
     seed: int = 1,

@@ -50,7 +50,7 @@ class Clients:
                 operation.outcome = Outcome.DONE
             except PreconditionFailed:
                 operation.outcome = Outcome.REFUSED
-            except (Unavailable, NodePoweredOff):
+            except Unavailable, NodePoweredOff:
                 if kind is Did.READ:
                     self.history.remove(operation)
                 await asyncio.sleep(self.rng.uniform(0.1, 1.0))

@@ -169,7 +169,7 @@ class _Client:
                 )
             case "bulk":
                 results = await store.delete_batch(bucket, list(map(self._to_entry, value)), **by)
-                return list(map(self._describe_delete, value, results))
+                return list(map(self._describe_delete, value, results, strict=False))
             case "tag":
                 tag = partial(records.replace, tags={"tag": value})
                 await store.update_metadata(bucket, key, tag, **at)

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -65,8 +65,6 @@ from tests.fakes.confirmed_clock import ConfirmedClock
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.virtual_time import BoundLoopClock, SeededRng, run_virtual
 
-T = TypeVar("T")
-
 HOP_S = 0.001
 HEARTBEAT_S = 0.5
 REQUEST_TIMEOUT_S = 60.0  # in virtual time
@@ -92,7 +90,7 @@ class _Placement(msgspec.Struct):
 
 
 class InlineCpu:
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         return work(*arguments)
 
 
@@ -281,7 +279,7 @@ class _Pipe:
         self.reply.add_done_callback(lambda f: f.cancelled() or f.exception())
         self.task: asyncio.Task[None] | None = None
 
-    async def bounded(self, step: Awaitable[T], timeout_s: float = _STALL_TIMEOUT_S) -> T:
+    async def bounded[T](self, step: Awaitable[T], timeout_s: float = _STALL_TIMEOUT_S) -> T:
         try:
             async with asyncio.timeout(timeout_s):  # wait_for can swallow a cancellation
                 return await step
@@ -768,7 +766,7 @@ class InProcessCluster:
         return [disk for disks in self.disks.values() for disk in disks]
 
     # ---- running code on a node ----
-    def spawn(self, process: NodeProcess, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, process: NodeProcess, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         context = contextvars.copy_context()
         context.run(_process.set, process)
         return asyncio.get_running_loop().create_task(work, context=context)
@@ -778,7 +776,7 @@ class InProcessCluster:
         context.run(_process.set, process)
         context.run(work)
 
-    async def on(self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
+    async def on[T](self, number: int, work: Callable[[ObjectStore, float], Awaitable[T]]) -> T:
         """Runs a request on a node. Raises `NodePoweredOff` if the node loses power meanwhile."""
         node = self.node(number)
         deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
@@ -1037,9 +1035,6 @@ def _task_factory(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) ->
     return task
 
 
-W = TypeVar("W", bound=InProcessCluster)
-
-
 def simulate(
     test: Callable[[InProcessCluster], Coroutine[Any, Any, None]], **options: Any
 ) -> InProcessCluster:
@@ -1047,7 +1042,7 @@ def simulate(
     return simulate_with(InProcessCluster, test, **options)
 
 
-def simulate_with(
+def simulate_with[W: InProcessCluster](
     kind: Callable[..., W], test: Callable[[W], Coroutine[Any, Any, None]], **options: Any
 ) -> W:
     """Like `simulate`, with the cluster class `kind`."""

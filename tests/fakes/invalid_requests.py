@@ -542,7 +542,7 @@ class RawClient:
             if framed and not closing and "transfer-encoding" not in response.headers:
                 self._idle = connection
             return response
-        except (ConnectionError, ValueError):
+        except ConnectionError, ValueError:
             return None
         finally:
             if connection is not self._idle:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -15,7 +15,6 @@ from node.migration.job import MigrationJob, TaskKind
 from tests.unit.services.replication.replicating_cluster import ReplicatingCluster
 
 SOURCE, HERE = "there", "here"
-T = TypeVar("T")
 
 
 class MigratingCluster(ReplicatingCluster):
@@ -70,7 +69,7 @@ class MigratingCluster(ReplicatingCluster):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
         return job
 
-    async def client(self, work: Callable[[Any, float], Awaitable[T]], *, at: int = 2) -> T:
+    async def client[T](self, work: Callable[[Any, float], Awaitable[T]], *, at: int = 2) -> T:
         """Runs a request as the S3 API does, reading through to the source."""
         store = self.node(at).engine.migration.store
         return await self.on(at, lambda _, deadline: work(store, deadline))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import boto3
 import httpx
@@ -36,8 +36,6 @@ from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.local_store import LocalStore
 from tests.fakes.response_schema import check_response
 from tests.unit.services.identity import identity_cluster
-
-T = TypeVar("T")
 
 ROOT, ROOT_SECRET = "rootkey", "root-secret-key"
 GUEST_ARN = "arn:aws:iam::000000000000:user/guest"
@@ -188,7 +186,7 @@ class S3TestServer:
     def deadline(self) -> float:
         return self.clock.monotonic() + 30
 
-    def in_loop(self, work: Coroutine[Any, Any, T]) -> T:
+    def in_loop[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine on the server's event loop and returns its result."""
         assert self.loop is not None, "the server is not listening"
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(30)

@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.fakes.virtual_loop import VirtualLoop
 
-T = TypeVar("T")
 NOW_S = 1_700_000_000.0
 
 
-def run_virtual(main: Coroutine[Any, Any, T]) -> T:
+def run_virtual[T](main: Coroutine[Any, Any, T]) -> T:
     """Returns the result of `main`. An unhandled exception in any task or callback fails it too."""
     loop = VirtualLoop()
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
@@ -54,5 +53,5 @@ class SeededRng:
     def uniform(self, low: float, high: float) -> float:
         return self._random.uniform(low, high)
 
-    def choice(self, items: Sequence[T]) -> T:
+    def choice[T](self, items: Sequence[T]) -> T:
         return self._random.choice(items)

@@ -27,7 +27,7 @@ def edit_json(data):
             choices = [*VALUES, [parent[key]], {"a": parent[key]}]
             parent[key] = json.loads(json.dumps(choices[what % len(choices)]))
         return json.dumps(root[0]).encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -218,7 +218,7 @@ class Model:
             yield "the coordinator loses power", state._replace(groups=()), False
         rows = tuple(drive.current.rows for drive in state.drives)
         changed, groups = self.start_pass(rows, state.groups, state.offline)
-        drives = tuple(map(_replace_rows, state.drives, changed))
+        drives = tuple(map(_replace_rows, state.drives, changed, strict=False))
         yield "a pass starts", state._replace(drives=drives, groups=groups), True
         for at, group in enumerate(state.groups):
             if group.unstarted and group.targets:

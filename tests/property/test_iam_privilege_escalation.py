@@ -11,7 +11,7 @@ import asyncio
 import hashlib
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import urlencode
 
 from hypothesis import example, given, settings
@@ -48,9 +48,9 @@ PATHS = ("/", "/staff/")
 SECRET = "s" * 40
 READ, VAULT = "s3:GetObject", "arn:aws:s3:::vault/k"
 
-Call: TypeAlias = tuple[str, Mapping[str, str]]
-Step: TypeAlias = tuple[str, Call]  # the caller and the call
-Permissions: TypeAlias = tuple[tuple[str, str], ...]
+type Call = tuple[str, Mapping[str, str]]
+type Step = tuple[str, Call]  # the caller and the call
+type Permissions = tuple[tuple[str, str], ...]
 
 
 def statement(action: str, resource: str = "*", **more: Any) -> dict[str, Any]:

@@ -28,7 +28,7 @@ def _peak_kib(pid: int) -> int:
     """Returns the process's peak since its high-water mark was reset, or 0 if it has exited."""
     try:
         files = [Path(f"/proc/{pid}/{name}").read_text() for name in ("smaps_rollup", "status")]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     now, status = (
         {name: int(kib) for name, kib in re.findall(r"(\w+):\s+(\d+) kB", text)} for text in files

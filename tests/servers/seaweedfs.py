@@ -56,7 +56,7 @@ class SeaweedFS:
     def _is_ready(self) -> bool:
         try:
             self.s3.list_buckets()
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 

@@ -11,16 +11,14 @@ import os
 import pickle
 import traceback
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class BranchFailed(AssertionError):
     """The traceback of an exception in a branch."""
 
 
-async def run_in_fork(work: Coroutine[Any, Any, T]) -> T:
+async def run_in_fork[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs `work` in a copy of the simulation and returns its result, which must be picklable."""
     loop = asyncio.get_running_loop()
     reading, writing = os.pipe()

@@ -13,11 +13,9 @@ import asyncio
 import contextvars
 import itertools
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.fakes.virtual_loop import Handle, VirtualLoop
-
-T = TypeVar("T")
 
 # This many handles without time advancing indicate a busy loop.
 SPIN = 3_000_000
@@ -84,7 +82,7 @@ class SimProcess:
             assert isinstance(loop, SimLoop)
             loop.requeue(held)
 
-    def spawn(self, work: Coroutine[Any, Any, T], name: str = "") -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T], name: str = "") -> asyncio.Task[T]:
         """Creates a task in this process."""
         loop = asyncio.get_running_loop()
         context = self.context.copy()
@@ -140,7 +138,7 @@ class SimLoop(VirtualLoop):
         """Queues the handles of a thawed process in their original order."""
         self._ready.extend(handles)
 
-    def create_task(  # type: ignore[override]
+    def create_task[T](  # type: ignore[override]
         self,
         coro: Coroutine[Any, Any, T],
         *,
@@ -170,7 +168,7 @@ class SimLoop(VirtualLoop):
         return False
 
 
-def run(main: Coroutine[Any, Any, T]) -> tuple[T, SimLoop]:
+def run[T](main: Coroutine[Any, Any, T]) -> tuple[T, SimLoop]:
     """Runs `main` in virtual time. Returns its result and the loop, whose `problems` the caller must check."""
     loop = SimLoop()
     asyncio.set_event_loop(loop)

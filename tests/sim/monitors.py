@@ -73,7 +73,7 @@ class LeaseMonitor:
             try:
                 deadline = self.world.now + 5.0
                 held = await service.acquire((f"sim/{number}",), LockMode.WRITE, deadline)
-            except (LockError, HoldfastError):
+            except LockError, HoldfastError:
                 continue
             async with held:
                 won_at = self.world.now

@@ -24,7 +24,7 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 import structlog
@@ -61,8 +61,6 @@ from tests.sim.loop import SimLoop, SimProcess, current_process, run
 from tests.sim.wire import Network, SimDataServer, SimHeartbeatSender, SimPeerServer, SimWire
 from tests.sim.workers import SimChannel, SimWorkerEnvironment
 
-T = TypeVar("T")
-
 NOW_S = 1_700_000_000.0
 ROOT, ROOT_SECRET = "simroot", "simulated-root-secret"
 BOOT_S = 1.5  # from power-on to the start of the node's process
@@ -86,7 +84,7 @@ class SimClock:
 class SimCpu:
     """Runs thread pool work inline, and returns the result in a later loop iteration as a thread would."""
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         await asyncio.sleep(0)
         result = work(*arguments)
         await asyncio.sleep(0)
@@ -522,7 +520,7 @@ class SimulatedCluster:
         assert running is not None and running.maintenance is not None
         return running.maintenance
 
-    async def on(self, number: int, work: Coroutine[Any, Any, T]) -> T:
+    async def on[T](self, number: int, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine in the node's process."""
         proc = self.boxes[number].proc
         assert proc is not None
@@ -607,7 +605,7 @@ class SimulatedCluster:
 def _read_format(drive: SimDrive) -> ClusterLayout | None:
     try:
         return decode_format(bytes(drive.disk.file(f"{drive.path}/format.json").data))
-    except (OSError, FormatError):
+    except OSError, FormatError:
         return None
 
 

@@ -119,7 +119,7 @@ def decode_session(token: str) -> SessionClaims | None:
         data = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
         payload, mac = data[:-_MAC_BYTES], data[-_MAC_BYTES:]
         claim = msgspec.msgpack.decode(payload, type=_CookiePayload)
-    except (binascii.Error, ValueError, msgspec.DecodeError):
+    except binascii.Error, ValueError, msgspec.DecodeError:
         return None
     if claim.format != _FORMAT:
         return None

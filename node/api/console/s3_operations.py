@@ -65,5 +65,5 @@ def _decode_header_value(value: bytes) -> str:
     text = value.decode("latin-1")
     try:
         return str(make_header(decode_header(text))) if "=?" in text else text
-    except (HeaderParseError, CharsetError, LookupError, UnicodeError):  # not valid RFC 2047
+    except HeaderParseError, CharsetError, LookupError, UnicodeError:  # not valid RFC 2047
         return text

@@ -87,7 +87,7 @@ class ZipDownload(Response):
                 await send({"type": "http.response.body", "body": data, "more_body": True})
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    async def _generate_chunks(self, timeout: asyncio.Timeout) -> AsyncGenerator[bytes, None]:
+    async def _generate_chunks(self, timeout: asyncio.Timeout) -> AsyncGenerator[bytes]:
         """Yields the archive's bytes, resetting the timeout for each object according to its size."""
         out = _ZipOutputBuffer()
         with ZipFile(out, "w", ZIP_STORED) as archive:

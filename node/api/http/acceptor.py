@@ -58,7 +58,7 @@ class Acceptor:
                 return
             try:
                 client, _ = self._listener.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 return
             except OSError:  # out of descriptors; the listener stays readable
                 self._pause()

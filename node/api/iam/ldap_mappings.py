@@ -116,7 +116,7 @@ class LdapMappings:
             return normalize_dn(name), ()
         try:
             user = await ldap_lookups.look_up_user(self.ldap, name, self.deadline)
-        except (NoSuchUser, Unavailable, ldap_lookups.LookupRefused):
+        except NoSuchUser, Unavailable, ldap_lookups.LookupRefused:
             if records := await ldap_lookups.find_records(allowed.directory, [name]):
                 newest = min(records, key=lambda each: (each.is_revoked, -each.verified_s))
                 return ldap_users.get_dn(newest), ldap_users.get_groups(newest)

@@ -31,7 +31,7 @@ def parse_nested_form(encoded: bytes) -> dict[str, Any]:
             errors="strict",
             max_num_fields=QUERY_PARAMETERS,
         )
-    except (ValueError, UnicodeDecodeError):
+    except ValueError, UnicodeDecodeError:
         raise IamApiError(
             "MalformedQueryString", "The query string contains a syntax error."
         ) from None

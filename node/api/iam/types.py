@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from iam import own_keys
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
@@ -17,10 +17,6 @@ from node.base import limits
 from node.services.identity.callers import Caller
 from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.service import IdentityService
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Named = TypeVar("Named", bound=Holder | Policy)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -63,7 +59,7 @@ class IamRequest:
             found[name] = tag.get("Value", "")
         return tuple(found.items())
 
-    def paginate(self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
+    def paginate[T](self, items: Iterable[T], name: Callable[[T], str]) -> tuple[list[T], Element]:
         """Returns the requested page of `items`, sorted by name ignoring case, and the pagination elements."""
         by_name = {name(item): item for item in items}
 
@@ -72,7 +68,7 @@ class IamRequest:
 
         return self.paginate_names(list_names, by_name.get)
 
-    def paginate_names(
+    def paginate_names[T](
         self, iter_names: Callable[[str], Iterable[str]], find: Callable[[str], T | None]
     ) -> tuple[list[T], Element]:
         """Returns the requested page of the names after the marker. `find` returns None for a name to skip.
@@ -92,7 +88,7 @@ class IamRequest:
             last = name
         return found, {"IsTruncated": False}
 
-    def paginate_table(
+    def paginate_table[Named: Holder | Policy](
         self, table: Table[Named], is_wanted: Callable[[Named], bool] = lambda item: True
     ) -> tuple[list[Named], Element]:
         """Returns the requested page of the wanted entities whose path begins with PathPrefix."""
@@ -104,13 +100,15 @@ class IamRequest:
 
         return self.paginate_names(table.iter_names_ignoring_case, find)
 
-    def paginate_by_path(self, items: Iterable[Named]) -> tuple[list[Named], Element]:
+    def paginate_by_path[Named: Holder | Policy](
+        self, items: Iterable[Named]
+    ) -> tuple[list[Named], Element]:
         """Returns the requested page of the items whose path begins with PathPrefix."""
         prefix = self.get("PathPrefix")
         matching = (item for item in items if item.path.startswith(prefix))
         return self.paginate(matching, lambda item: item.name)
 
-    async def update_directory(
+    async def update_directory[**P](
         self,
         modify: Callable[Concatenate[Directory, P], Directory],
         *args: P.args,

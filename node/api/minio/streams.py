@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -24,8 +24,6 @@ from node.runtime.observe.ring_buffers import RecordPage
 from node.services.identity.revocation import refresh_caller, while_authorized
 from node.services.identity.service import IdentityService
 
-T = TypeVar("T")
-
 _POLL_TIMEOUT_S = 5.0
 _HEADERS = (
     EVENT_STREAM,
@@ -34,7 +32,7 @@ _HEADERS = (
 _encode_lines = msgspec.json.Encoder().encode_lines
 
 
-class RecordStream(Generic[T]):
+class RecordStream[T]:
     """Follows the records of `nodes` as JSON lines.
 
     `fetch(node, after, deadline)` reads a page. `render(node, record)` returns a record's JSON value, or None to skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -25,8 +25,6 @@ from node.base import limits
 from node.base.errors import CodedError
 from node.runtime.interfaces import Clock
 from node.services.identity.callers import Caller
-
-T = TypeVar("T")
 
 
 class MinioAdminError(CodedError):
@@ -104,7 +102,7 @@ class MinioAdminRequest:
             yield
             await gate.confirm(change, self.deadline)
 
-    def parse_body(self, kind: type[T]) -> T:
+    def parse_body[T](self, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(self.body, type=kind)
         except (msgspec.DecodeError, RecursionError) as error:

@@ -26,7 +26,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from enum import StrEnum
-from typing import TypeVar
 
 from node.api.s3.types import BodyKind, Operation
 from node.base import limits
@@ -43,7 +42,6 @@ BODY_COPIES = 3  # copies of a small body in memory: the body, its shards, the s
 LIST_BYTES = 2 * limits.MIB  # a page of MAX_LIST_KEYS from each of several drives
 LEND_AFTER_S = 1.0  # no memory is lent for this long after a recall
 NODE_BYTES_PER_S = 1 * limits.GIB  # upper limit of a node's total throughput
-T = TypeVar("T")
 
 _RATE_WINDOW_S = 1.0  # the release rate is measured over one or two such windows
 _FOREVER_S = float("inf")
@@ -115,7 +113,7 @@ class AdmissionPermit:
         self.waited_s = 0.0
         self.transferred_bytes = 0
 
-    async def track_transfer(self, step: Awaitable[T], size: Callable[[T], int]) -> T:
+    async def track_transfer[T](self, step: Awaitable[T], size: Callable[[T], int]) -> T:
         """Awaits `step`, which waits for the client, and records its time and the bytes that `size` reports."""
         self._since = self._clock.monotonic()
         try:

@@ -98,6 +98,6 @@ async def _has_upload(request: Request) -> bool:
         await request.store.list_parts(
             request.bucket, request.key, upload_id, limit=1, deadline=request.deadline
         )
-    except (NoSuchBucket, NoSuchUpload):
+    except NoSuchBucket, NoSuchUpload:
         return False
     return True

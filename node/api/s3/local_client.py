@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
@@ -68,8 +68,7 @@ _NOT_KNOWN_YET = (
     *(f"s3:{name}" for name in ("authType", "signatureversion", "signatureAge")),
 )
 
-T = TypeVar("T")
-RequestHandler = Callable[[Request], Awaitable[T]]
+type RequestHandler[T] = Callable[[Request], Awaitable[T]]
 
 
 class BucketAccess(NamedTuple):
@@ -228,7 +227,7 @@ class LocalS3Client:
                 return rules.acls_enabled and row.action == "s3:GetObject"  # by an object's ACL
         except KeyNotRead:
             return True
-        except (AuthError, CodedError):
+        except AuthError, CodedError:
             return False
         return True
 
@@ -468,7 +467,7 @@ class LocalS3Client:
         await self._authorize_and_run(request, objects.delete_object)
 
     # ---- helpers ---------------------------------------------------------------------------------
-    async def _authorize_and_run(self, request: Request, handler: RequestHandler[T]) -> T:
+    async def _authorize_and_run[T](self, request: Request, handler: RequestHandler[T]) -> T:
         """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
         assert request.operation is not None
         clock, code, status, sent_bytes = self.services.clock, "", 200, 0

@@ -40,7 +40,7 @@ async def send_message(
             output, _ = await process.communicate(msgspec.json.encode(request))
     except TimeoutError:
         return "timed out"
-    except (OSError, RuntimeError):  # uvloop raises RuntimeError for a closed pipe
+    except OSError, RuntimeError:  # uvloop raises RuntimeError for a closed pipe
         return "Apprise exited before it read the message"
     finally:
         with contextlib.suppress(ProcessLookupError):

@@ -87,7 +87,7 @@ def _read(folder: Path, is_temporary: bool) -> list[Incident]:
         if checksum != _checksum(data):
             return []
         return msgspec.msgpack.decode(data, type=list[Incident])
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return []
 
 

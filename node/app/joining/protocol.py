@@ -10,7 +10,6 @@ import asyncio
 import base64
 import secrets
 import zlib
-from typing import TypeVar
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -29,7 +28,6 @@ CLUSTER_PREFIX = 8  # characters of the cluster id
 PROBE_TIMEOUT_S, ADMISSION_TIMEOUT_S, JOIN_TIMEOUT_S = 10.0, 30.0, 40.0
 _EXPIRY_BYTES, _KEY_BYTES, _NONCE_BYTES, _CHECKSUM_BYTES = 5, 32, 12, 4
 _PREFIX = "hfjoin1-"
-_M = TypeVar("_M", bound=msgspec.Struct)
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,13 +71,15 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True):
         data = AESGCM(self.key).encrypt(nonce, msgspec.msgpack.encode(message), context + request)
         return self.id + nonce + data
 
-    def unseal(self, kind: type[_M], sealed: bytes, request: bytes = b"") -> _M | None:
+    def unseal[M: msgspec.Struct](
+        self, kind: type[M], sealed: bytes, request: bytes = b""
+    ) -> M | None:
         """Returns None unless a holder of the key sent this message."""
         nonce, data = sealed[ID_BYTES : ID_BYTES + _NONCE_BYTES], sealed[ID_BYTES + _NONCE_BYTES :]
         try:
             plain = AESGCM(self.key).decrypt(nonce, data, kind.__name__.encode() + request)
             return msgspec.msgpack.decode(plain, type=kind) if sealed.startswith(self.id) else None
-        except (InvalidTag, ValueError, msgspec.DecodeError):
+        except InvalidTag, ValueError, msgspec.DecodeError:
             return None
 
 
@@ -113,7 +113,7 @@ def decode_token(text: str) -> JoinToken:
         if zlib.crc32(data) != int.from_bytes(checksum):
             raise ValueError("wrong checksum")
         return msgspec.msgpack.decode(data, type=JoinToken)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise ConfigError(
             "the join token is incomplete or mistyped: copy all of it from `holdfast node invite`"
         ) from None

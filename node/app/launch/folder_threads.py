@@ -5,15 +5,13 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
-_T = TypeVar("_T")
 INSPECTION_TIMEOUT_S = 5.0
 
 
-def run_on_each_folder(paths: Sequence[str], work: Callable[[str], _T]) -> dict[str, _T]:
+def run_on_each_folder[T](paths: Sequence[str], work: Callable[[str], T]) -> dict[str, T]:
     """Returns the results that arrive in time. Uses a thread for each folder, because a hung mount blocks for ever."""
-    found: dict[str, _T] = {}
+    found: dict[str, T] = {}
 
     def run(path: str) -> None:
         found[path] = work(path)

@@ -113,7 +113,7 @@ def read_drive_format(path: str) -> ClusterLayout | None:
             return decode_format(copy)
         with Path(path, folder_files.FORMAT_NAME).open("rb") as file:
             return decode_format(file.read(MAX_FORMAT_BYTES + 1))
-    except (OSError, FormatError):
+    except OSError, FormatError:
         return None
 
 

@@ -30,7 +30,7 @@ def read_join_record(folders: Sequence[Folder]) -> JoinRecord | None:
         try:
             with Path(path, folder_files.JOIN_NAME).open("rb") as file:
                 return msgspec.json.decode(file.read(2 * MAX_FORMAT_BYTES), type=JoinRecord)
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return None
 
     paths = [each.path for each in folders if folder_files.JOIN_NAME in each.credential_files]

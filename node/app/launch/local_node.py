@@ -154,7 +154,7 @@ def _query(name: str, timeout_s: float) -> LocalNode | None:
             uid = get_peer_uid(connection)
             data = response.read(MAX_CONFIG_BYTES)
         return LocalNode(msgspec.msgpack.decode(data, type=NodeDescription), uid)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 
@@ -180,7 +180,7 @@ def _leads_to(url: str, listen_host: str) -> bool:
 def _resolve(host: str) -> set[str]:
     try:
         return {str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()
 
 

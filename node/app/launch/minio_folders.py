@@ -26,7 +26,7 @@ def place_drives_beside_minio(resolved: ResolvedSettings) -> ResolvedSettings:
     volumes = resolved.values["volumes"]
     try:
         folders = [volume.path for volume in parse_volume_entries(volumes.entries)]
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         return resolved  # node.base.config.settings reports it
     names = run_on_each_folder(folders, _list_markers)
     markers = set[str]().union(*names.values())

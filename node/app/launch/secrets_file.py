@@ -75,7 +75,7 @@ def _read_copy(path: Path) -> SecretsCopy:
         variables = parse_env_text(text)
         if inherited := _INHERITED_LINE.search(text):
             decode_inherited(inherited[1])
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return SecretsCopy(path, CopyState.MISSING)
     except PermissionError:  # as after a restore with sudo
         quoted = shlex.quote(str(path))

@@ -125,7 +125,7 @@ def _collect_writes(store: Store, rows: Rows) -> list[Write]:
                 write.holders[slot] = entry.shard
                 if not write.is_committed:
                     write.is_committed = write.name + entry.epoch not in slot.in_doubt
-        except (msgspec.MsgspecError, records.RecordError):
+        except msgspec.MsgspecError, records.RecordError:
             slot.note_damage()
     for write in writes.values():
         if not write.is_committed:

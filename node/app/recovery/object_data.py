@@ -178,7 +178,7 @@ def _decrypt(chunks: Iterator[bytes], key: bytes, seal: bytes) -> Iterator[bytes
         decryptor = Cipher(algorithms.AES(key), mode).decryptor()
         yield from map(decryptor.update, chunks)
         decryptor.finalize()
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise Unrecoverable("its data was altered after it was encrypted") from None
 
 

@@ -63,7 +63,7 @@ def _check_paths(request: Request, timeout_s: float) -> list[str]:
         try:
             os.stat(f"{drive}/")
             inodes = _identify_ancestors(drive)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             errors.append(f"{drive} is not a folder: give the folder of a mounted drive")
         except OSError:
             return  # the recovery reports it, and uses the other drives

@@ -64,7 +64,7 @@ class RequestRelay:
         try:
             async with asyncio.timeout(RELAY_TIMEOUT_S):
                 await bulkhead.acquire()
-        except (Shed, TimeoutError):
+        except Shed, TimeoutError:
             await _send_response(_REFUSED, send)
             return
         try:
@@ -100,7 +100,7 @@ class RequestRelay:
         try:
             async with asyncio.timeout(RELAY_TIMEOUT_S):
                 return decode_response(await self._request(MessageType.RELAY, encode(relayed)))
-        except (HoldfastError, TimeoutError):
+        except HoldfastError, TimeoutError:
             return _REFUSED
 
 

@@ -142,6 +142,6 @@ def is_local_host(host: str) -> bool:
         family, kind, _, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind) as probe:
             probe.bind(address)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return True

@@ -6,11 +6,10 @@ import enum
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
-from typing import Any, Required, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Required, TypedDict, Unpack, overload
 
 from node.base.config.volumes import format_host_port
 
-_T = TypeVar("_T")
 PREFIX = "HOLDFAST_"
 
 Address = tuple[str, int]
@@ -95,25 +94,27 @@ class _Details(TypedDict, total=False):
 
 # The overloads let mypy check the field's type against its parser, and demand `| None` if it may have no value.
 @overload
-def setting(
-    parse: Callable[[str], _T],
+def setting[T](
+    parse: Callable[[str], T],
     scope: Scope,
     *,
     default: str,
-    empty: _T = ...,
+    empty: T = ...,
     **details: Unpack[_Details],
-) -> _T: ...
+) -> T: ...
 @overload
-def setting(
-    parse: Callable[[str], _T], scope: Scope, *, empty: _T, **details: Unpack[_Details]
-) -> _T: ...
+def setting[T](
+    parse: Callable[[str], T], scope: Scope, *, empty: T, **details: Unpack[_Details]
+) -> T: ...
 @overload
-def setting(
-    parse: Callable[[str], _T], scope: Scope, *, required: str, **details: Unpack[_Details]
-) -> _T: ...
+def setting[T](
+    parse: Callable[[str], T], scope: Scope, *, required: str, **details: Unpack[_Details]
+) -> T: ...
 @overload
-def setting(parse: Callable[[str], _T], scope: Scope, **details: Unpack[_Details]) -> _T | None: ...
-def setting(parse: Callable[[str], Any], scope: Scope, **details: Any) -> Any:
+def setting[T](
+    parse: Callable[[str], T], scope: Scope, **details: Unpack[_Details]
+) -> T | None: ...
+def setting[T](parse: Callable[[str], Any], scope: Scope, **details: Any) -> Any:
     """Returns the dataclass field of a setting. `Option` explains the arguments."""
     value = parse(details["default"]) if "default" in details else details.get("empty")
     implied = {"empty": value, "from_file": details.get("secret", False)}

@@ -8,7 +8,6 @@ import math
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
 from node.base.config.feature_levels import NEWEST, OLDEST
@@ -35,8 +34,6 @@ _TARGET_PARAMETERS = {
     "bandwidth": r".*",
     "concurrency": r".*",
 }
-
-_Choice = TypeVar("_Choice", bound=str)
 
 
 def parse_memory_limit(text: str) -> int:
@@ -93,8 +90,8 @@ def parse_feature_level(text: str) -> int:
     return int(text)
 
 
-def make_choice_parser(*choices: _Choice) -> Callable[[str], _Choice]:
-    def parse(text: str) -> _Choice:
+def make_choice_parser[Choice: str](*choices: Choice) -> Callable[[str], Choice]:
+    def parse(text: str) -> Choice:
         for choice in choices:
             if choice == text.lower():
                 return choice

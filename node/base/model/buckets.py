@@ -6,9 +6,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
 RESTORING = "migration-restore"  # beside it for a backup or a takeover
@@ -38,7 +36,7 @@ class BucketSummary(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class BucketPage(Generic[T]):
+class BucketPage[T]:
     """Buckets in the order of their names. Pass `next_after` as `after` for the next page; None is the end."""
 
     buckets: tuple[T, ...]

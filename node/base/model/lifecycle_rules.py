@@ -314,7 +314,7 @@ def _parse_date_ns(element: Element) -> int:
     try:
         when = datetime.fromisoformat(child_text(element, "Date"))
         seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise malformed_xml_error("A Date must have the form 2030-01-31T00:00:00Z") from None
     if seconds % 86_400:
         raise invalid_argument_error("'Date' must be at midnight GMT")

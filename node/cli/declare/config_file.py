@@ -10,7 +10,7 @@ import re
 import tomllib
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -27,7 +27,6 @@ from node.services.identity.declarations import (
 )
 
 Table = dict[str, Any]
-T = TypeVar("T")
 _SECTIONS = ("policies", "groups", "users", "buckets")
 _TOML_TYPES = {
     "datetime": "a date and time",
@@ -88,7 +87,7 @@ def parse_desired_state(tables: Table) -> DesiredState:
     if unknown := paths.keys() - given["policies"].keys():
         raise ValueError(f"policy_paths names {min(unknown)!r}, which is not a policy in the file")
 
-    def convert(section: str, kind: type[T]) -> dict[str, T]:
+    def convert[T](section: str, kind: type[T]) -> dict[str, T]:
         return {
             name: _convert_table_to_struct(f"{section}.{name}", each, kind)
             for name, each in given[section].items()
@@ -121,7 +120,7 @@ def _parse_bucket(where: str, table: Table) -> DeclaredBucket:
     return DeclaredBucket(limits, _require_table_of_tables(where, settings))
 
 
-def _convert_table_to_struct(where: str, table: Table, kind: type[T]) -> T:
+def _convert_table_to_struct[T](where: str, table: Table, kind: type[T]) -> T:
     try:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:

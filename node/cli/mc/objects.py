@@ -183,7 +183,7 @@ def _upload_parts(stream: BinaryIO, server: Server, path: str, headers: dict[str
         result = fromstring(server.request("POST", path, upload, document).lstrip())
         if result.find("{*}ETag") is None:  # this operation can fail after the status 200
             raise RequestFailed(f"{path}: {result.findtext('{*}Message')}")
-    except (RequestFailed, OSError):
+    except RequestFailed, OSError:
         with contextlib.suppress(RequestFailed):
             server.request("DELETE", path, upload)
         raise

@@ -63,7 +63,7 @@ class Server(BucketClient):
         try:
             error = json.loads(body)
             code, reason = str(error["Code"]), str(error["Message"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             code = reason = ""
         raise _drop_advice(build_error(status, code, reason))
 

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -44,7 +43,6 @@ from node.runtime.observe.metrics.drives import DriveMetrics
 from node.runtime.system.arena import Slab
 from node.runtime.system.shielding import shield
 
-T = TypeVar("T")
 _STRIPE_TARGET_S = 0.5  # the stripes in progress on a drive should take no longer than this
 # A drive gets no more work while this many operations have waited this long, and its peers are faster.
 _BACKLOG_CALLS, _BACKLOG_S = 16, 1.5
@@ -288,7 +286,7 @@ class DriveDispatcher:
             return _make_resolved_future(drive_ops.Failed(DriveFault.WRONG_DRIVE, detail))
         return self._submit_with_timeout(drive, drive_id, op, operation, deadline, slabs)
 
-    def submit_to_drives(
+    def submit_to_drives[T](
         self,
         calls: Sequence[tuple[bytes, bytes]],
         combine_replies: Callable[[tuple[bytes, ...]], T],
@@ -344,7 +342,7 @@ class DriveDispatcher:
         waited_s = drive.target.waited_s(self._clock.monotonic(), _BACKLOG_CALLS)
         return waited_s > _BACKLOG_S and waited_s > self.backpressure.extend_for_drives(_BACKLOG_S)
 
-    async def send_stripe_throttled(
+    async def send_stripe_throttled[T](
         self, slot_id: bytes, call_group: Callable[[], asyncio.Future[T]]
     ) -> T:
         """Waits for room in the window of the slot's erasure set, and holds it until the drives reply."""

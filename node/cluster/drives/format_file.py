@@ -23,7 +23,7 @@ import functools
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -39,7 +39,6 @@ from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 
 MAX_FORMAT_BYTES = 4 * MIB
 _LARGE_LAYOUT_BYTES = MIB // 32
-T = TypeVar("T")
 
 VERSION = 5
 ID_BYTES = 16
@@ -419,7 +418,7 @@ _LAYOUT_FIELDS = (
 )
 
 
-def _replace_matrix_cell(
+def _replace_matrix_cell[T](
     rows: tuple[tuple[T, ...], ...], set_index: int, position: int, value: T
 ) -> tuple[tuple[T, ...], ...]:
     row = (*rows[set_index][:position], value, *rows[set_index][position + 1 :])

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -36,8 +35,6 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.heartbeat_fields import REVISION
 from node.runtime.interfaces import CpuExecutor
 from node.runtime.observe.log import get_logger
-
-T = TypeVar("T")
 
 PLAN_TIMEOUT_S = 45.0  # leaves the job time to propose the result
 STEP_TIMEOUT_S = 10.0
@@ -129,7 +126,7 @@ class LayoutController:
         ):
             self._log.info(event, revision=result.revision)
 
-    async def _plan(self, work: Callable[..., T], *arguments: object) -> T:
+    async def _plan[T](self, work: Callable[..., T], *arguments: object) -> T:
         clock = self._cluster.clock
         try:
             async with finish_by(clock, clock.monotonic() + PLAN_TIMEOUT_S, "planning"):

@@ -151,7 +151,7 @@ def keeps_tolerance(
     was = measure_set_spread(layout, old.geometry, old.drives)
     # A set that survives no node must not depend on more of them.
     is_near = was.read_nodes or any(layout.drives_by_id[d].node == node for d in old.drives)
-    return bool(is_near) and spread.covers(Spread(*map(min, was, intended)))
+    return bool(is_near) and spread.covers(Spread(*map(min, was, intended, strict=False)))
 
 
 def _mark_evicted(layout: ClusterLayout, drives: Collection[str]) -> ClusterLayout:

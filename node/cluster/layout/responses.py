@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TypeVar
 
 from node.base.errors import HoldfastError
 
-T = TypeVar("T")
 GRACE_S = 0.5  # for the remaining responses, once there are enough
 
 
-async def collect(
+async def collect[T](
     calls: Mapping[str, Awaitable[T]], is_enough: Callable[[dict[str, T]], bool] = lambda _: False
 ) -> tuple[dict[str, T], dict[str, HoldfastError]]:
     """Runs the calls, each of which must have a deadline. Returns the results and the errors by name."""

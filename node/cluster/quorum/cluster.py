@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from math import gcd
-from typing import TypeVar
 
 import msgspec
 
@@ -47,7 +46,6 @@ _REVISION_BASE = 1 << 20  # above any number of replacements without a stored la
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
 _PLACED_WITH_OBJECT = ("multipart/", "part/", records.VERSION_PREFIX)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -523,7 +521,7 @@ class Cluster:
                 found += [slot for slot in member.slots if mask >> view.slots[slot].drive & 1]
         return frozenset(found)
 
-    def spawn_task(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
+    def spawn_task[T](self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
         """Runs `work` as a background task. An exception that is never awaited is not logged."""
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
@@ -597,6 +595,6 @@ def unpack_replies(response: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
     return messages.decode_replies(response).replies if isinstance(response, bytes) else response
 
 
-def ignore_result(future: asyncio.Future[T]) -> None:
+def ignore_result[T](future: asyncio.Future[T]) -> None:
     if not future.cancelled():
         future.exception()

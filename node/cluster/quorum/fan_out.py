@@ -9,13 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Mapping
 from functools import partial
-from typing import Generic, Protocol, Self, TypeVar
+from typing import Protocol, Self
 
 from node.base.errors import DeadlineExceeded
 
-K = TypeVar("K", bound=Hashable)
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 _LOOK_S = 0.05  # how often `wait_for_responsive_nodes` checks for unresponsive nodes
 
 
@@ -23,17 +20,17 @@ def _always_false() -> bool:
     return False
 
 
-class ReadOnlyFuture(Protocol[T_co]):
+class ReadOnlyFuture[T](Protocol):
     """The reading side of asyncio.Future. It is covariant, so one FanOut can collect futures of several types."""
 
     def done(self) -> bool: ...
     def cancelled(self) -> bool: ...
     def exception(self) -> BaseException | None: ...
-    def result(self) -> T_co: ...
+    def result(self) -> T: ...
     def add_done_callback(self, callback: Callable[[Self], object], /) -> None: ...
 
 
-class FanOut(Generic[K, T]):
+class FanOut[K: Hashable, T]:
     """Collects the results of futures by key. Futures may be added during a wait."""
 
     def __init__(

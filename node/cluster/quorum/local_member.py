@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import repeat
-from typing import TypeVar
 
 from locks.messages import Granted
 from locks.messages import Reply as LockReply
@@ -27,7 +26,6 @@ NOTIFY_BATCH_DELAY_S = 0.02  # commit notifications are collected for this long
 NOTIFY_PIGGYBACK_S = 0.03  # and then wait this long for a commit to travel with
 NOTIFY_BATCH_SIZE = 256
 _MAX_NOTIFY_DELAYS = 4
-T = TypeVar("T")
 Replies = tuple[bytes, ...]
 
 # Operations that touch no shard file, so that many can be sent to a drive in one message.
@@ -128,7 +126,7 @@ class LocalSetMember:
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def run_drive_ops(
+    def run_drive_ops[T](
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
@@ -150,7 +148,7 @@ class LocalSetMember:
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def _run_ops_batched_by_drive(
+    def _run_ops_batched_by_drive[T](
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
@@ -179,7 +177,7 @@ class LocalSetMember:
             _add_stamp(calls, name, stamp), split_replies, operation=name, deadline=deadline
         )
 
-    async def _run_mixed_ops(
+    async def _run_mixed_ops[T](
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial, wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from node.base.errors import PlacementChanged, PlacementRefused
 from node.base.limits import REPAIR_DEADLINE_S
@@ -15,8 +15,6 @@ from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.cluster.state.topology import Stamp
 
-T = TypeVar("T")
-Method = TypeVar("Method", bound=Callable[..., Awaitable[Any]])
 LAYOUT_WAIT_S = 10.0  # heartbeats normally bring a new layout within a second
 LAYOUT_POLL_S = 0.05
 _PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))  # a key that never exists
@@ -41,7 +39,7 @@ async def wait_for_new_placement(
         await cluster.clock.sleep(LAYOUT_POLL_S)
 
 
-async def retry_on_new_placement(
+async def retry_on_new_placement[T](
     cluster: Cluster, attempt: Callable[[], Awaitable[T]], deadline: float
 ) -> T:
     """Repeats `attempt` under each newer placement. PlacementChanged never leaves a commit in doubt."""
@@ -53,7 +51,7 @@ async def retry_on_new_placement(
             await wait_for_new_placement(cluster, used, error, deadline)
 
 
-def follows_placement(method: Method) -> Method:
+def follows_placement[Method: Callable[..., Awaitable[Any]]](method: Method) -> Method:
     """Applies `retry_on_new_placement` to a method that chooses its sets itself and is safe to repeat.
 
     The object must have a `cluster` or `_cluster`, and the method a keyword-only `deadline`.
@@ -74,7 +72,7 @@ def group_sources_first(views: Sequence[SetView]) -> list[list[SetView]]:
     return [[view for view in views if view.move_rank == rank] for rank in ranks]
 
 
-async def scan_sources_first(
+async def scan_sources_first[T](
     views: Sequence[SetView], scan: Callable[[SetView], Awaitable[T]]
 ) -> list[T]:
     """Returns the results in the order of `views`. Outside a move, all scans run concurrently."""

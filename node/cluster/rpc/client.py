@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from node.base.errors import HoldfastError, TargetDown
 from node.base.limits import MAX_CALL_S
@@ -35,7 +34,6 @@ from node.runtime.observe.log import get_logger
 PATH = "peer"
 _WARN_AFTER_FAILURES = 7  # of a data link; these take longer than the restart of a worker
 
-L = TypeVar("L", bound=PeerLink)
 _Route = tuple[PeerLink, DataLink | None, CallTarget]
 
 # Metric labels. DRIVE_OPS keeps its released label.
@@ -144,7 +142,7 @@ class PeerClient:
         self._linked_once.discard(peer)
         self._unreachable_data_ports.discard(peer)
 
-    def _build_link(self, kind: type[L], peer: str, lane: Lane) -> L:
+    def _build_link[L: PeerLink](self, kind: type[L], peer: str, lane: Lane) -> L:
         link = kind(
             peer,
             lane,

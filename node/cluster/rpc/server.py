@@ -18,7 +18,7 @@ import inspect
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 import msgspec
 from google.protobuf.message import DecodeError
@@ -46,8 +46,6 @@ from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.interfaces import Clock, InboundPeerStream, Rng
 from node.runtime.system.idle_pacer import IdlePacer
 from node.runtime.system.scheduling import call_after_pending_io, resolve_if_pending
-
-T = TypeVar("T")
 
 STANDSTILL_S = 1.0
 # A handler should honour its deadline. One that overruns by this much is cancelled.
@@ -343,7 +341,7 @@ class _InboundTransfer:
     async def send(self, data: bytes | memoryview) -> None:
         await self._await_with_timeout(self._stream.send(data), limits.PEER_DOWNLOAD_IDLE_S)
 
-    async def _await_with_timeout(self, step: Awaitable[T], idle_s: float) -> T:
+    async def _await_with_timeout[T](self, step: Awaitable[T], idle_s: float) -> T:
         try:
             async with asyncio.timeout(idle_s):
                 result = await step

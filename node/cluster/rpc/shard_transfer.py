@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from node.base import limits
 from node.base.errors import DeadlineExceeded, HoldfastError, Shed, TargetFailed
@@ -24,8 +23,6 @@ from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import PEER_METHODS
 from node.runtime.guard.targets import CallTarget
 from node.runtime.interfaces import Clock, PeerStream
-
-T = TypeVar("T")
 
 PATH = "peer"
 END_MARK = b""
@@ -106,7 +103,7 @@ class _Transfer:
             raise
         return stream
 
-    async def _await_with_timeout(self, step: Awaitable[T], timeout_s: float) -> T:
+    async def _await_with_timeout[T](self, step: Awaitable[T], timeout_s: float) -> T:
         """Awaits one step of the transfer for `timeout_s`, or longer on a saturated cluster, up to the deadline."""
         clock, backpressure, target = (
             self._streams.clock,

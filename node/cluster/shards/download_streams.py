@@ -92,7 +92,7 @@ class LocalShardReader:
 
     async def read_stripes(
         self, first: int, last: int, *, ahead: bool = False
-    ) -> AsyncGenerator[StripeFrames, None]:
+    ) -> AsyncGenerator[StripeFrames]:
         """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
         read: deque[StripeFrames] = deque()
         fetching: asyncio.Task[list[StripeFrames]] | None = None
@@ -225,13 +225,13 @@ class ShardStream:
         self._task: asyncio.Task[None] | None = None
 
     def start(
-        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames], report_latency: Callable[[float], None]
     ) -> None:
         """Starts fetching. `report_latency(seconds)` receives the wait per stripe, averaged over one batch."""
         self._task = asyncio.get_running_loop().create_task(self._prefetch(frames, report_latency))
 
     async def _prefetch(
-        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames], report_latency: Callable[[float], None]
     ) -> None:
         try:
             try:
@@ -247,7 +247,7 @@ class ShardStream:
             await frames.aclose()
 
     async def _queue_frames(
-        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+        self, frames: AsyncGenerator[StripeFrames], report_latency: Callable[[float], None]
     ) -> None:
         time = asyncio.get_running_loop().time
         began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
@@ -338,7 +338,7 @@ class ShardStreamFactory:
         last: int,
         bulk: bool,
         spans: Sequence[PieceSpan],
-    ) -> AsyncGenerator[StripeFrames, None]:
+    ) -> AsyncGenerator[StripeFrames]:
         request = messages.ShardReadHeader(
             data_id,
             layout.size_bytes,

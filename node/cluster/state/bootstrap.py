@@ -228,7 +228,7 @@ class ClusterBootstrap:
 
     async def _probe_local_drives(self, cluster: ClusterLayout | None) -> ClassificationResult:
         formats = await self._formats.read(self._local_drives)
-        probes = list(map(classify_response, self._local_drives, formats))
+        probes = list(map(classify_response, self._local_drives, formats, strict=False))
         rivals, self._question = self.finder.copies.select_rivals(probes, cluster)
         formats = [b"" if p.path in rivals else formats[p.drive] for p in probes]
         view = classify_drives(self._settings, self._local_drives, formats, cluster)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -19,8 +19,6 @@ from node.runtime.system.shielding import shield
 READ_TIMEOUT_S = 30.0
 _MAX_CALLS = 256  # including those that timed out, whose threads a hung drive still holds
 _REOPEN_S = 10.0  # notices a drive that was mounted late
-
-T = TypeVar("T")
 
 
 class MinioDrives:
@@ -47,7 +45,9 @@ class MinioDrives:
         self._calls: set[asyncio.Future[Any]] = set()
         self._updating = asyncio.Lock()
 
-    async def run(self, work: Callable[[Installation], T], timeout_s: float = READ_TIMEOUT_S) -> T:
+    async def run[T](
+        self, work: Callable[[Installation], T], timeout_s: float = READ_TIMEOUT_S
+    ) -> T:
         folders, state = self._select_responsive_folders(), await self.load_state()
         now = self.clock.monotonic()
 
@@ -89,7 +89,7 @@ class MinioDrives:
                 folders = self._select_responsive_folders()
                 self.state = await self.run_unchecked(lambda: write_state(folders, changed))
 
-    async def run_unchecked(self, work: Callable[[], T], timeout_s: float = READ_TIMEOUT_S) -> T:
+    async def run_unchecked[T](self, work: Callable[[], T], timeout_s: float = READ_TIMEOUT_S) -> T:
         if len(self._calls) >= _MAX_CALLS:
             raise Shed("too many reads are waiting for MinIO's drives")
         call = asyncio.ensure_future(self._files.run(work))

@@ -55,7 +55,7 @@ def load_library() -> Hasher | None:
         supported = getattr(library, _SUPPORTED)() | _TARGETS[-1]
         target = next(each for each in _TARGETS if each & supported)
         function = getattr(library, _SYMBOL.format(target))
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
 
     def compute(key: bytes, data: bytes, _loaded: object = library) -> bytes:

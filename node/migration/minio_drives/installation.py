@@ -71,7 +71,7 @@ def read_drive(folder: str) -> MinioDrive | None:
     try:
         with open(f"{folder}/{FORMAT_FILE}", "rb") as file:
             found = msgspec.json.decode(file.read(MIB), type=MinioFormat)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return MinioDrive(folder, found, os.path.lexists(f"{folder}/{_HEALING_FILE}"))
 

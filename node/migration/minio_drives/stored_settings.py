@@ -114,7 +114,7 @@ def list_pools(installation: Installation) -> list[str]:
     try:
         data = _read_system_object(installation, "pool.bin") or b""
         return [pool["cl"] for pool in msgspec.msgpack.decode(data[len(_HEADER) :])["pls"]]
-    except (UnreadableSetting, ValueError, LookupError, TypeError):
+    except UnreadableSetting, ValueError, LookupError, TypeError:
         return []
 
 
@@ -128,7 +128,7 @@ def read_server_settings(installation: Installation) -> dict[str, dict[str, str]
             for target, pairs in targets.items()
             if pairs
         }
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         raise UnreadableSetting("config/config.json has an unknown format") from None
 
 
@@ -188,7 +188,7 @@ def read_json(installation: Installation, key: str) -> Any:
     data = _read_system_object(installation, key)
     try:
         return None if data is None else json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise UnreadableSetting(f"{MINIO_SYSTEM}/{key} is encrypted") from None
 
 

@@ -145,7 +145,7 @@ def read_versions(path: str, position: int) -> list[DriveVersion]:
             if entry is None:
                 raise OlderFormat()
             metadata = _build_metadata(entry, is_marker=journal.type == _MARKER)
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             raise DamagedMetadata() from None
         shards = entry.ec_dist or []
         shard = shards[position] - 1 if position < len(shards) else -1

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -26,7 +26,6 @@ from node.runtime.guard.timer_wheel import Cancel, TimerWheel
 from node.runtime.interfaces import Clock
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
 
-T = TypeVar("T")
 Answered = Callable[[bytes | HoldfastError], None]
 Send = Callable[[Answered], None]
 
@@ -54,7 +53,7 @@ class CallMonitor(Protocol):
     ) -> str: ...
 
 
-class Call(msgspec.Struct, Generic[T], eq=False):
+class Call[T](msgspec.Struct, eq=False):
     """One call in flight, created by Guard.start_call."""
 
     guard: CallMonitor
@@ -138,7 +137,7 @@ PENDING = _PendingResponse()
 Outcome = bytes | HoldfastError | _PendingResponse
 
 
-class CallGroup(msgspec.Struct, Generic[T], eq=False):
+class CallGroup[T](msgspec.Struct, eq=False):
     """Concurrent calls to several targets that share one future, which resolves to `combine(answers)`.
 
     Each entry is a response, a HoldfastError or PENDING. `stand_in`, if given, converts the last two.

@@ -21,7 +21,6 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from node.base.errors import (
     ClientError,
@@ -53,8 +52,6 @@ from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
 from node.runtime.system.idle_pacer import IdlePacer
-
-T = TypeVar("T")
 
 RETRYABLE: tuple[type[HoldfastError], ...] = (TargetFailed, DeadlineExceeded, QuorumLost)
 
@@ -149,7 +146,7 @@ class Guard:
                 self._report_breaker_change(target, before)
 
     # ---- one attempt --------------------------------------------------------------------------------
-    def start_call(
+    def start_call[T](
         self,
         path: str,
         name: str,
@@ -200,7 +197,7 @@ class Guard:
             future.add_done_callback(call.on_done)
         return future
 
-    def start_call_group(
+    def start_call_group[T](
         self,
         path: str,
         name: str,
@@ -262,14 +259,14 @@ class Guard:
             group.wait_for_late_responses(now)
         return future
 
-    def _reject_call(self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
+    def _reject_call[T](self, path: str, name: str, error: HoldfastError) -> asyncio.Future[T]:
         self.observer.record_call_durations(path, name, _outcome_label(error), 0.0)
         refused: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         refused.set_exception(error)
         return refused
 
     # ---- a request -----------------------------------------------------------------------------------
-    async def run_request(
+    async def run_request[T](
         self, path: str, name: str, work: Coroutine[object, None, T], *, deadline: float
     ) -> T:
         """Runs a client request once, with a deadline."""
@@ -317,7 +314,7 @@ class Guard:
         total_s = max(policy.total_s, STALL_TIMEOUT_S)
         return replace(policy, attempt_s=STALL_TIMEOUT_S, total_s=total_s)
 
-    async def run_with_retries(
+    async def run_with_retries[T](
         self,
         path: str,
         name: str,
@@ -391,7 +388,7 @@ class Guard:
         except TimeoutError:
             raise Shed(f"{path} {name}: waited {left_s:.3g} s for a permit") from None
 
-    async def _run_retry_loop(
+    async def _run_retry_loop[T](
         self,
         row: PolicyState,
         path: str,
@@ -419,7 +416,7 @@ class Guard:
             retry += 1
             await self.clock.sleep(pause_s)
 
-    async def _run_attempt(
+    async def _run_attempt[T](
         self,
         path: str,
         name: str,

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from node.base.errors import DeadlineExceeded
 from node.base.limits import CPU_WORK_S
 
-T = TypeVar("T")
 
-
-async def await_with_timeout(work: Awaitable[T]) -> T:
+async def await_with_timeout[T](work: Awaitable[T]) -> T:
     """Returns the result of work in a thread. Raises DeadlineExceeded after CPU_WORK_S.
 
     The work continues even if the caller is cancelled, and owns its buffers until it finishes.

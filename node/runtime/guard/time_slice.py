@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TypeVar
 
 SLICE_S = 0.02
-_T = TypeVar("_T")
 
 
-async def iter_in_slices(items: Iterable[_T], now: Callable[[], float]) -> AsyncIterator[_T]:
+async def iter_in_slices[T](items: Iterable[T], now: Callable[[], float]) -> AsyncIterator[T]:
     """Yields the items. After each SLICE_S, other requests run and the request's timeout can end it."""
     began = now()
     for item in items:

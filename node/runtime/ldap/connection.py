@@ -8,7 +8,7 @@ import os
 import socket
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import sansldap
@@ -27,8 +27,6 @@ PAGE_ENTRIES = 250
 _SEQUENCE = 0x30
 _MALFORMED = "sent a malformed response; check that this port serves LDAP"
 _TLS_CODES = (LDAPResultCode.STRONG_AUTH_REQUIRED, LDAPResultCode.CONFIDENTIALITY_REQUIRED)
-
-M = TypeVar("M", bound=sansldap.LDAPMessage)
 
 
 class Result(NamedTuple):
@@ -187,7 +185,9 @@ class LdapConnection:
                 entries.append(message)
             await asyncio.sleep(0)  # reading buffered messages never yields
 
-    async def _receive(self, kind: type[M], max_bytes: int = MAX_MESSAGE_BYTES) -> M:
+    async def _receive[M: sansldap.LDAPMessage](
+        self, kind: type[M], max_bytes: int = MAX_MESSAGE_BYTES
+    ) -> M:
         data = await self._read_message(max_bytes)
         try:
             # sansldap silently drops a message that is truncated inside, so it gets one at a time.

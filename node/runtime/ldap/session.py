@@ -219,6 +219,6 @@ def _demands_new_password(control: sansldap.LDAPControl) -> bool:
         fields = ASN1Reader(control.value).read_sequence()  # an optional warning [0] and error [1]
         if fields and (header := fields.peek_header()).tag.tag_number == 0:
             fields.skip_value(header)
-    except (ValueError, NotEnougData):
+    except ValueError, NotEnougData:
         return True
     return bool(fields)

@@ -49,7 +49,7 @@ class _ResponseParser:
         self.received += len(data)
         try:
             self._parser.feed_data(data)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+        except httptools.HttpParserError, httptools.HttpParserUpgrade:
             self._fail(Unavailable("returned a response that is not HTTP"))
         # This also limits trailers and the framing of tiny chunks.
         if self.received - self._body_bytes > _HEAD_BYTES + self._body_bytes // 4:

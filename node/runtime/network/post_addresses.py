@@ -22,7 +22,7 @@ class PostAddress:
         """Returns where a redirect leads, unless it leaves the host or drops TLS."""
         try:
             moved = parse_post_address(urljoin(self.url, location))
-        except (Unavailable, ValueError):
+        except Unavailable, ValueError:
             return None
         keeps_tls = moved.url.startswith("https:") or self.url.startswith("http:")
         return moved if location and moved.host == self.host and keeps_tls else None
@@ -36,7 +36,7 @@ def parse_post_address(url: str) -> PostAddress:
     try:
         parsed = httpx.URL(url)
         is_valid = parsed.scheme in ("http", "https") and parsed.host
-    except (httpx.InvalidURL, ValueError):
+    except httpx.InvalidURL, ValueError:
         is_valid = False
     if not is_valid:
         raise Unavailable("has an invalid address")

@@ -100,7 +100,7 @@ def truncate_line(line: bytes) -> bytes:
         return line
     try:
         record = msgspec.to_builtins(msgspec.json.decode(line, type=AuditRecord))
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         record = {"unreadable": line.decode("latin-1")}
     return _encode_truncated(record)
 

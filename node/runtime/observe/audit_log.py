@@ -14,7 +14,6 @@ import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from node.base.errors import Unavailable
@@ -35,7 +34,6 @@ AUDIT_FLUSH_TIMEOUT_S = 2.0  # for flushing buffered lines at shutdown
 _SUFFIX = ".jsonl"
 _PRIORITY = 13 * 8 + 6  # log audit, informational
 
-T = TypeVar("T")
 Send = Callable[[bytes], Awaitable[None]]  # raises Unavailable if the lines were not accepted
 
 
@@ -278,7 +276,7 @@ class AuditLog:
                     continue
             await self._clock.sleep(backoff_s)
 
-    async def _run_in_thread(self, work: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _record_failure(self, step: str, reason: str) -> None:

@@ -183,7 +183,7 @@ class _LogSink:
                 (_convert_to_text(message) if self._as_text else escape_document(message)) + "\n"
             )
             self._stream.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass  # there is nowhere to report this
 
     log = debug = info = warning = warn = error = critical = exception = fatal = msg

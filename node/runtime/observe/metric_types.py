@@ -11,7 +11,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
-from typing import Generic, TypeVar
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import (
@@ -25,7 +24,6 @@ from prometheus_client.utils import floatToGoString
 
 from node.base.limits import METRIC_CHILDREN
 
-C = TypeVar("C")
 OTHER = "other"
 
 # Histogram buckets in seconds. 2, 3, 5 and 10 are included because timeouts and alert thresholds use them.
@@ -71,7 +69,7 @@ class HistogramCell:
         return list(zip(bounds, map(float, accumulate(self.counts)), strict=True))
 
 
-class MetricFamily(Collector, Generic[C]):
+class MetricFamily[C](Collector):
     """All series of one metric name. `known` lists the values of a single label to export as 0 from the start.
 
     `cell` looks up or creates a series; hot paths cache the result.

@@ -7,11 +7,8 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Generic, TypeVar
 
 import msgspec
-
-T = TypeVar("T")
 
 
 class RequestDetails(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -48,7 +45,7 @@ class TracedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 @dataclass(frozen=True, slots=True)
-class RecordPage(Generic[T]):
+class RecordPage[T]:
     """A page of a node's ring buffer, for a reader who follows it."""
 
     records: tuple[T, ...]
@@ -57,7 +54,7 @@ class RecordPage(Generic[T]):
     dropped: int = 0  # records that never reached the buffer, since the node started
 
 
-class RingBuffer(Generic[T]):
+class RingBuffer[T]:
     """A ring buffer of the last `count` items, which are numbered from 1."""
 
     def __init__(self, count: int) -> None:

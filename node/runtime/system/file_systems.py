@@ -129,7 +129,7 @@ def _list_pool_devices(pool: str) -> list[str]:
     command = ["zpool", "list", "-vHPL", pool]
     try:
         done = subprocess.run(command, capture_output=True, timeout=_ZPOOL_TIMEOUT_S, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     members = re.split(r"\n\s*(?:cache|spares?)\s", os.fsdecode(done.stdout))[0]
     return re.findall(r"^\s*/dev/(\S+)", members, re.MULTILINE)

@@ -6,9 +6,8 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _Call = tuple[Callable[..., object], tuple[object, ...]]
 
 
@@ -18,7 +17,7 @@ class FileThreads:
     def __init__(self) -> None:
         self._waiters: dict[_Call, set[asyncio.Future[Any]]] = {}
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Returns `work(*arguments)`. The arguments must be hashable, and the caller sets the timeout."""
         loop, call = asyncio.get_running_loop(), (work, arguments)
         if call not in self._waiters:

@@ -37,7 +37,7 @@ async def _query_disk(device: str) -> bool | None:
     try:
         output, _ = await asyncio.wait_for(process.communicate(), SMARTCTL_TIMEOUT_S)
         return not json.loads(output)["smart_status"]["passed"]
-    except (TimeoutError, ValueError, KeyError):
+    except TimeoutError, ValueError, KeyError:
         return None
     finally:
         with contextlib.suppress(ProcessLookupError):

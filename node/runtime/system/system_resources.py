@@ -13,12 +13,10 @@ import resource
 import secrets
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from node.base.limits import MIB, PEER_MAX_MESSAGE_BYTES
 
 FREED_MEMORY_KEPT_BYTES = 32 * MIB  # free heap memory that is not returned to the kernel
-T = TypeVar("T")
 
 # malloc.h
 _M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -2, -3, -8
@@ -43,7 +41,7 @@ class SystemRng:
         """For jitter, which is not worth a system call. The module's generator is seeded again after a fork."""
         return random.uniform(low, high)
 
-    def choice(self, items: Sequence[T]) -> T:
+    def choice[T](self, items: Sequence[T]) -> T:
         return self._random.choice(items)
 
 
@@ -98,7 +96,7 @@ class CpuThreadPool:
             max_workers=min(8, max(2, os.cpu_count() or 2)), thread_name_prefix="cpu"
         )
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, work: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
 
     def close(self) -> None:

@@ -19,7 +19,7 @@ class UtilizationMeter:
         """Returns the highest utilization since the last call, from 0 to 1. It is 1 where that is unknown."""
         try:
             times = _read_busy_times()
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             return 1.0
         previous, self._previous = self._previous, times
         shares = [

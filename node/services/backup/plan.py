@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 
@@ -17,7 +16,6 @@ from node.services.backup.contents import Backup, BucketRecord
 
 # For each request of a restore.
 PAGE_IDENTITIES, PAGE_BUCKETS, PAGE_BYTES = 250, 32, 256 * KIB
-_T = TypeVar("_T")
 _BUCKETS_NAMED = 10
 _GAPS = {
     CopyGap.NO_RULE: "not replicated",
@@ -141,8 +139,8 @@ def _without_migration(settings: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in settings.items() if name not in (MIGRATION, RESTORING)}
 
 
-def _split(items: list[_T], max_items: int) -> Iterator[list[_T]]:
-    page: list[_T] = []
+def _split[T](items: list[T], max_items: int) -> Iterator[list[T]]:
+    page: list[T] = []
     size = 0
     for item in items:
         page.append(item)

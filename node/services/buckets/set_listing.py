@@ -174,7 +174,9 @@ def plan_refills(
     return sizes
 
 
-def common_prefix(key: AnyStr, prefix: AnyStr, delimiter: AnyStr) -> AnyStr | None:
+def common_prefix[AnyStr: (bytes, str)](
+    key: AnyStr, prefix: AnyStr, delimiter: AnyStr
+) -> AnyStr | None:
     """Returns the common prefix that a listing shows in place of the key, if any."""
     cut = key.find(delimiter, len(prefix)) if delimiter else -1
     return key[: cut + len(delimiter)] if cut >= 0 else None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import TypeVar
 
 from node.base.errors import NoSuchBucket
 from node.base.model.buckets import BucketInfo
@@ -15,11 +14,10 @@ from node.cluster.quorum.cluster import SetView
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.services.buckets.registry import BucketRegistry
 
-T = TypeVar("T")
 RENEWALS = 2  # refreshes of a stale bucket per write
 
 
-async def retry_if_bucket_stale(
+async def retry_if_bucket_stale[T](
     buckets: BucketRegistry,
     info: BucketInfo,
     attempt: Callable[[BucketInfo], Awaitable[T]],

@@ -26,7 +26,7 @@ import hmac
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -60,9 +60,6 @@ class _StoredLocalCopy(msgspec.Struct, frozen=True, kw_only=True):
     version: Annotated[int, msgspec.Meta(ge=0)]
     document: bytes
     mac: bytes
-
-
-_Stored = TypeVar("_Stored", _StoredDirectory, _StoredLocalCopy)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -241,7 +238,9 @@ class DirectoryCipher:
         return self._rng.bytes(KEY_BYTES)
 
 
-def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str, newest: int) -> _Stored:
+def _decode_and_check_format[
+    Stored: (_StoredDirectory, _StoredLocalCopy),
+](data: bytes, kind: type[Stored], what: str, newest: int) -> Stored:
     try:
         stored = msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

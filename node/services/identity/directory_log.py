@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -69,7 +68,6 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
         return sum(len(change.rows) for change in self.changes)
 
 
-_Stored = TypeVar("_Stored", Head, Segment)
 # Returns an authenticated segment by its log's origin and its number.
 SegmentReader = Callable[[int, int], Awaitable[Segment]]
 
@@ -78,7 +76,7 @@ def segment_name(origin: int, number: int) -> str:
     return f"{origin}-{number}"
 
 
-def decode_log_record(plain: bytes, kind: type[_Stored]) -> _Stored:
+def decode_log_record[Stored: (Head, Segment)](plain: bytes, kind: type[Stored]) -> Stored:
     try:
         return msgspec.msgpack.decode(plain, type=kind)
     except msgspec.DecodeError as error:

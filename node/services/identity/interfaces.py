@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple, Protocol
 
 
 class LogSegments(NamedTuple):
@@ -33,7 +31,7 @@ class DirectoryCopyStore(Protocol):
     async def read(self) -> tuple[bytes, ...]:
         """Returns the copies on the drives that respond in time. Never raises."""
 
-    async def read_segment(
+    async def read_segment[T](
         self, name: str, decode: Callable[[bytes], T], *, check_all: bool = False
     ) -> T | None:
         """Returns the first copy of a log segment for which `decode` raises no IamError, or None.

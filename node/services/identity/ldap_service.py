@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from iam import ldap_users
 from iam.distinguished_names import is_dn
@@ -19,8 +18,6 @@ from node.runtime.ldap.interface import LdapServer, LdapSession, LdapUnavailable
 from node.runtime.observe.log import get_logger
 from node.services.identity.login_throttle import LoginThrottle, TooManyAttempts, reduce_address
 from node.services.identity.providers import LdapProvider
-
-T = TypeVar("T")
 
 _RENEWALS = 10  # writes of an unchanged user per HOLDFAST_LDAP_MAX_AGE
 # So that one program with an old password does not lock out the others behind its address.
@@ -92,7 +89,7 @@ class LdapService:
         """Returns the server's spelling of a group's DN, or None."""
         return await self._run(lambda session: session.find_group(dn), deadline)
 
-    async def _run(self, work: Callable[[LdapSession], Awaitable[T]], deadline: float) -> T:
+    async def _run[T](self, work: Callable[[LdapSession], Awaitable[T]], deadline: float) -> T:
         async def attempt(_until: float) -> T:
             async with self.server.connect() as session:
                 return await work(session)

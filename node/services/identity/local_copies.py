@@ -17,7 +17,7 @@ from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.runtime.interfaces import Clock
 from node.services.identity.directory_log import segment_name
-from node.services.identity.interfaces import LogSegments, T
+from node.services.identity.interfaces import LogSegments
 
 IDENTITY_COPY_TIMEOUT_S = 3.0  # timeout for reading or writing one drive's copy
 IDENTITY_COPY_CONCURRENCY = 8  # each transfer holds a whole copy in memory
@@ -50,7 +50,7 @@ class LocalDirectoryCopies:
         await asyncio.gather(*(read_copy(d) for d in self._dispatcher.local_drives() if d.drive_id))
         return tuple(found)
 
-    async def read_segment(
+    async def read_segment[T](
         self, name: str, decode: Callable[[bytes], T], *, check_all: bool = False
     ) -> T | None:
         drives = [
@@ -123,7 +123,7 @@ class LocalDirectoryCopies:
                 continue
             try:
                 op = drive_ops.IdentityLogWrite(name, await segments.fetch(numbers[name]))
-            except (HoldfastError, IamError):
+            except HoldfastError, IamError:
                 break
             await asyncio.gather(*(write_segment(drive, op) for drive in targets))
         for drive_id, left in missing.items():

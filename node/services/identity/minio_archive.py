@@ -13,7 +13,7 @@ import re
 import zipfile
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -49,7 +49,6 @@ _HOLDFAST_MARKER = "holdfast.json"
 _BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # files of a bucket metadata archive
 _EXTERNAL_CLAIMS = frozenset({"iss", "sub", "roleArn", "ldapUser"})  # of OpenID and LDAP users
 
-T = TypeVar("T")
 _IS_ON = {"": True, "enabled": True, "on": True, "disabled": False, "off": False}
 _Name = Annotated[str, msgspec.Meta(min_length=1)]
 
@@ -147,7 +146,7 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
     return found, tuple(problems)
 
 
-def _decode_file(files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
+def _decode_file[T](files: Mapping[str, str], name: str, kind: type[T]) -> dict[str, T]:
     text = files.get(name, "null")
     try:
         return msgspec.json.decode(text, type=dict[str, kind] | None) or {}  # type: ignore[valid-type]
@@ -176,7 +175,7 @@ def _parse_access_key(name: str, key: _ArchivedAccessKey) -> ForeignKey:
     if isinstance(policy, str) and policy:
         try:
             policy = json.loads(policy)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise InvalidArchive(f"the policy of the access key {name!r} is not JSON") from None
     return ForeignKey(
         owner=key.parent,
@@ -203,7 +202,7 @@ def _parse_expiration(name: str, when: str | list[int] | None) -> float:
                 days=days - 1, hours=hours, minutes=minutes, seconds=seconds
             )
             found -= timedelta(**dict(zip(("hours", "minutes", "seconds"), offset, strict=False)))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidArchive(
             f"the access key {name!r} in the archive has an invalid expiration date: {when!r}"
         ) from None

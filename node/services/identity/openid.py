@@ -14,7 +14,7 @@ import json
 import re
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 import jwt
 from jwt.types import Options
@@ -49,8 +49,8 @@ _UNCHECKED: Options = {  # checked here instead, because the library would use t
 }
 _NO_VERIFICATION: Options = {**_UNCHECKED, "verify_signature": False}
 
-Claims: TypeAlias = dict[str, str | tuple[str, ...]]
-_Jwk: TypeAlias = dict[str, Any]  # as published, because `jwt.PyJWK` assumes a missing algorithm
+type Claims = dict[str, str | tuple[str, ...]]
+type _Jwk = dict[str, Any]  # as published, because `jwt.PyJWK` assumes a missing algorithm
 
 _TAGS = "https://aws.amazon.com/tags"  # the claim that holds session tags
 _EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
@@ -194,7 +194,7 @@ class IdTokenVerifier:
             # This refuses an algorithm that does not fit the key's type, or is not the one that the key names.
             bound = jwt.PyJWK(key, key.get("alg") or algorithm)
             claims = jwt.decode(token, bound, algorithms=[algorithm], options=_UNCHECKED)
-        except (jwt.PyJWTError, ValueError, TypeError):
+        except jwt.PyJWTError, ValueError, TypeError:
             raise _invalid_token_error("its signature is invalid") from None
         self._check_validity_period(claims)
         return claims, discovery
@@ -312,7 +312,7 @@ def merge_userinfo(token: Mapping[str, Any], userinfo: Mapping[str, Any]) -> dic
 def _parse_json_object(url: str, data: bytes) -> dict[str, Any]:
     try:
         found = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if not isinstance(found, dict):
         raise HoldfastError(f"{strip_url_credentials(url)} did not return a JSON object")
@@ -336,7 +336,7 @@ def get_discovered_endpoint(configuration: Mapping[str, Any], issuer: str, name:
 def _is_usable(key: _Jwk) -> bool:
     try:
         jwt.PyJWK(key)
-    except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError):
+    except jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError:
         return False
     return True
 
@@ -360,7 +360,7 @@ def decode_unverified(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
     """Returns a token's header and claims, only to choose the keys that verify it."""
     try:
         return jwt.get_unverified_header(token), jwt.decode(token, options=_NO_VERIFICATION)
-    except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+    except jwt.PyJWTError, ValueError, TypeError, RecursionError:
         raise _invalid_token_error("it is not a JSON Web Token") from None
 
 

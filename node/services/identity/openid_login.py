@@ -16,7 +16,7 @@ import hmac
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 import jwt
@@ -42,7 +42,6 @@ from node.services.identity.openid import (
 )
 
 PURPOSE = "openid login"  # key derivation label
-T = TypeVar("T")
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 _AFTER_USERINFO_S = 1.0  # of the request's time, to finish a login whose UserInfo hangs
 
@@ -294,7 +293,7 @@ class OpenIdLoginFlow:
         )
         try:
             body = json.loads(response.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             body = None
         body = body if isinstance(body, dict) else {}
         token = body.get("id_token")
@@ -305,7 +304,7 @@ class OpenIdLoginFlow:
             raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
         return token, str(body.get("access_token", ""))
 
-    async def _call_issuer(
+    async def _call_issuer[T](
         self, issuer: Issuer, request: Callable[[], Awaitable[T]], deadline: float
     ) -> T:
         try:
@@ -352,7 +351,7 @@ def _decode_ticket(ticket: str) -> tuple[bytes, _PendingLogin]:
     try:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
         return data, msgspec.msgpack.decode(data, type=_PendingLogin)
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         raise _login_error("it was not started in this browser") from None
 
 
@@ -360,7 +359,7 @@ def _decode_claims(token: str) -> dict[str, Any]:
     """Returns the token's claims without checking its signature, which STS does before it grants a role."""
     try:
         found: dict[str, Any] = jwt.decode(token, options={"verify_signature": False})
-    except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+    except jwt.PyJWTError, ValueError, TypeError, RecursionError:
         raise _login_error("the issuer's token is malformed") from None
     return found
 

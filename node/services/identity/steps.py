@@ -4,29 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
-from typing import TypeVar
 
 from iam.row_map import Steps
 
 ITEMS_PER_TURN = 32  # of the event loop
-_T = TypeVar("_T")
 
 
-async def run_in_steps(steps: Steps[_T]) -> _T:
+async def run_in_steps[T](steps: Steps[T]) -> T:
     """Runs a computation and returns its result. A short one, such as a single change, never pauses."""
     number = 0
     while True:
         try:
             next(steps)
         except StopIteration as end:
-            result: _T = end.value
+            result: T = end.value
             return result
         number += 1
         if number % ITEMS_PER_TURN == 0:
             await asyncio.sleep(0)
 
 
-async def iter_in_steps(items: Iterable[_T]) -> AsyncIterator[_T]:
+async def iter_in_steps[T](items: Iterable[T]) -> AsyncIterator[T]:
     for number, item in enumerate(items, 1):
         yield item
         if number % ITEMS_PER_TURN == 0:

@@ -6,7 +6,6 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import TypeVar
 
 from node.runtime.interfaces import Clock
 from node.services.jobs.admission import StepAdmission
@@ -14,13 +13,10 @@ from node.services.jobs.catalog import JobSpec
 from node.services.jobs.dispatcher import RangeDispatcher
 from node.services.jobs.executor import RangeHandler
 from node.services.jobs.progress import Progress, ProgressReport
-from node.services.jobs.ranges import MAX_UNSAVED_RANGES, Cursor, RangeRun, RangeSource
+from node.services.jobs.ranges import MAX_UNSAVED_RANGES, RangeRun, RangeSource
 from node.services.jobs.step import Step
 
 MAX_REPORTED_RUNS = 64  # per job and node; a node has no more drives
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class JobHandle:
@@ -58,7 +54,7 @@ class JobHandle:
             return nullcontext()
         return Step(lambda: self._admission.admit(self.spec))
 
-    async def run_all(
+    async def run_all[T, R](
         self,
         items: Sequence[T],
         work: Callable[[T], Awaitable[R]],
@@ -99,7 +95,7 @@ class JobHandle:
         """Registers the function that runs one range in any process. It must be safe to run twice, even at once."""
         self._dispatcher.register_handler(self.spec.name, handler)
 
-    async def run_ranges(
+    async def run_ranges[Cursor](
         self,
         source: RangeSource[Cursor],
         cursor: Cursor,

@@ -11,7 +11,7 @@ import contextlib
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from node.base.errors import HoldfastError
 from node.runtime.interfaces import Clock
@@ -19,10 +19,8 @@ from node.runtime.interfaces import Clock
 SAVE_INTERVAL_S = 5.0
 MAX_UNSAVED_RANGES = 4096  # that may finish while an earlier range is still running
 
-Cursor = TypeVar("Cursor")
 
-
-class RangeSource(Protocol[Cursor]):
+class RangeSource[Cursor](Protocol):
     """The coordinator's part of a job. Its methods are never called concurrently."""
 
     async def plan_range(self, cursor: Cursor) -> tuple[bytes, Cursor | None]:
@@ -39,13 +37,13 @@ class RangeSource(Protocol[Cursor]):
 
 
 @dataclass(slots=True)
-class _PlannedRange(Generic[Cursor]):
+class _PlannedRange[Cursor]:
     request: bytes
     next_cursor: Cursor | None
     is_finished: bool = False
 
 
-class RangeRun(Generic[Cursor]):
+class RangeRun[Cursor]:
     """One call of JobHandle.run_ranges."""
 
     def __init__(

@@ -233,7 +233,7 @@ def make_altered_data_error() -> CodedError:
 def parse_response(response: HttpResponse) -> Element:
     try:
         return fromstring(response.body)
-    except (ParseError, ValueError):
+    except ParseError, ValueError:
         raise TargetFailed("returned a response that is not XML") from None
 
 

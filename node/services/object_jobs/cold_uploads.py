@@ -341,7 +341,7 @@ class LargeUploads:
         await self._links.renew(name, upload.make_link(""))
         try:
             upload_id = await self._transfer.begin_upload(upload.target, name)
-        except (AmbiguousRemoteError, CodedError):  # refused, so there is nothing to clean up
+        except AmbiguousRemoteError, CodedError:  # refused, so there is nothing to clean up
             await self._links.delete(name)
             raise
         await self._links.renew(name, upload.make_link(upload_id))
@@ -427,7 +427,7 @@ class LargeUploads:
                 etag = await self._transfer.upload_part(
                     open_local, upload.target, upload.name, upload.upload_id, number, digests
                 )
-            except (Unavailable, CodedError):
+            except Unavailable, CodedError:
                 if not delays:
                     raise
                 await asyncio.sleep(delays.pop(0))
@@ -441,7 +441,7 @@ class LargeUploads:
             raise PreconditionFailed()
         try:
             await self._transfer.verify(record, _make_location(upload, record), start, end)
-        except (DataCorrupt, ColdObjectMissing):
+        except DataCorrupt, ColdObjectMissing:
             raise make_altered_data_error() from None
 
 

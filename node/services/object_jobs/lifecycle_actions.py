@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -48,8 +47,6 @@ from node.services.objects.store import ObjectStore
 
 LIFECYCLE_DEADLINE_S = 30.0  # per delete or page
 TRANSITION_CONCURRENCY = 2  # per range
-
-T = TypeVar("T")
 
 
 class PreviousVersion(msgspec.Struct, array_like=True, frozen=True):
@@ -181,7 +178,7 @@ class LifecycleActions:
                 break
         return encode(result)
 
-    async def _run_actions(
+    async def _run_actions[T](
         self,
         info: BucketInfo,
         items: Sequence[T],

@@ -346,7 +346,7 @@ class MultipartUploader:
             written = await self._part_repairer.commit_with_repair(
                 view, name, geometry.k, keyed_parts, commit, deadline=deadline
             )
-        except (PreconditionFailed, NoSuchUpload):
+        except PreconditionFailed, NoSuchUpload:
             # The conflicting object may be the result of an earlier attempt of this request.
             with suppress(NoSuchUpload):
                 written = await self._find_completed_object(view, bucket, key, upload_id, deadline)

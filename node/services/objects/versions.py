@@ -18,7 +18,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from node.base.errors import (
     ClientError,
@@ -65,7 +64,6 @@ from node.services.objects.version_names import KeyLocation, version_lock_resour
 from node.services.objects.version_records import VersionRecords
 from node.services.repair.relocate import KeyRelocator
 
-T = TypeVar("T")
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
 DeleteCheck = Callable[[Record, bool], Awaitable[None]]
 # Takes (key, replica, deadline) once the commit is fenced, and raises ClientError if the replica must not be stored.
@@ -410,7 +408,7 @@ class VersionStore:
         return None
 
 
-async def _retry_if_overtaken(attempt: Callable[[bool], Awaitable[T]]) -> T:
+async def _retry_if_overtaken[T](attempt: Callable[[bool], Awaitable[T]]) -> T:
     """Calls `attempt(is_retry)` until it raises no ConcurrentWrite."""
     for number in range(COMMIT_ATTEMPTS):
         with suppress(ConcurrentWrite):

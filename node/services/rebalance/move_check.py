@@ -166,7 +166,12 @@ class MoveChecker:
         lost.update(at for at, slot in enumerate(old.view.slots) if slot.is_vacant)
         had = set(range(old.view.n)) - lost
         is_as_tolerant = bool(intact) and all(
-            map(le, _count_tolerated_failures(old, had), _count_tolerated_failures(new, intact))
+            map(
+                le,
+                _count_tolerated_failures(old, had),
+                _count_tolerated_failures(new, intact),
+                strict=False,
+            )
         )
         old_code, new_code = (each.view.geometry_for(placed_by[0]) for each in (old, new))
         vacant = len(view.vacant) if is_as_tolerant else 0

@@ -161,7 +161,7 @@ class KeyRepairer:
                 finally:
                     deadline += self._clock.monotonic() - began  # a large object takes any time
                 plan = {slot: plan[slot] for slot in staged}
-        except (QuorumLost, DataCorrupt):
+        except QuorumLost, DataCorrupt:
             await damaged.queue_for_repair(missed, deadline)
             await self._fence_forgotten_version(version, deadline)
             intact = self._slots_not_rebuilding(view) - set(missed)

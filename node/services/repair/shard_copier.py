@@ -114,7 +114,7 @@ class _ShardReader:
         usable = online - self._cluster.slots_avoided_for_reads(found.view)
         self._failed = {shard for shard in shards if self._shard_at.index(shard) not in usable}
 
-    async def read(self, batch: range) -> AsyncGenerator[Stripe, None]:
+    async def read(self, batch: range) -> AsyncGenerator[Stripe]:
         if not self._failed:
             with ExitStack() as stack:
                 streams = [
@@ -169,7 +169,7 @@ class _ShardReader:
             for row, stream in enumerate(streams):
                 try:
                     await self._copy_frame(stream, index, slab.view[row * size : (row + 1) * size])
-                except (TimeoutError, HoldfastError):
+                except TimeoutError, HoldfastError:
                     self._failed.update(stream.shards)
                     return None
             cleanup.pop_all()

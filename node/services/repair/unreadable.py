@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar
+from typing import Literal
 
 from node.base.errors import DataCorrupt, QuorumLost, Undecided
 from node.base.limits import RESOLVE_AFTER_S
@@ -31,7 +31,6 @@ COUNT_PAUSE_FACTOR = 20.0  # times the duration of the last count
 STUCK_AFTER_S = 3 * RESOLVE_AFTER_S  # by then the resolver has tried an in-doubt write
 
 Reason = Literal["too few shards", "damaged data", "damaged metadata", "in doubt", "drives offline"]
-R = TypeVar("R")
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,7 +216,7 @@ class _SuspectCollector:
         )
         return False
 
-    async def _ask(
+    async def _ask[R](
         self, view: SetView, slots: Sequence[int], op: drive_ops.DriveOp, kind: type[R]
     ) -> dict[int, R]:
         cluster, ops = self._cluster, dict.fromkeys(slots, (op,))

@@ -75,7 +75,7 @@ class VersionPair:
                         return False
                 except (DataCorrupt, QuorumLost, ColdObjectMissing) as error:
                     raise Unreadable(f"it cannot be read here: {error}") from None
-                except (NoSuchKey, NoSuchVersion):
+                except NoSuchKey, NoSuchVersion:
                     return True  # it was deleted here meanwhile
         return True
 
@@ -135,7 +135,7 @@ class VersionPair:
         response = await self._get(subresource, {}, MAX_RESPONSE_BYTES)
         try:
             return fromstring(response.body) if response.status == 200 else Element("None")
-        except (ParseError, ValueError):
+        except ParseError, ValueError:
             raise Unreadable(f"the target returned its {subresource} as invalid XML") from None
 
     async def _get(self, subresource: str, headers: dict[str, str], max_bytes: int) -> HttpResponse:

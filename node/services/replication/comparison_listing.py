@@ -66,7 +66,7 @@ async def _fetch_lifecycle(remote: RemoteBucket) -> str:
     try:
         text = response.body.decode() if response.status == 200 else ""
         return text if text and lifecycle_rules.parse_stored_rules(text) else ""
-    except (CodedError, ParseError, ValueError):
+    except CodedError, ParseError, ValueError:
         return ""
 
 

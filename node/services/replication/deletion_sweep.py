@@ -86,7 +86,7 @@ class DeletionSweep:
         try:
             if stored := await self._queue.deletions.read(name, deadline=self._new_deadline()):
                 await self._review(stored)
-        except (DocumentConflict, DocumentCorrupt, Shed):
+        except DocumentConflict, DocumentCorrupt, Shed:
             return  # the next pass tries again, and `holdfast status` reports a lost record
 
     async def _review(self, stored: StoredDeletion) -> None:

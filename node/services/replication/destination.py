@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from node.base.errors import CodedError, HoldfastError, TargetFailed
 from node.base.model.notifications import NotificationEvent
@@ -22,8 +21,6 @@ from node.services.remote_s3.bucket_probes import (
 )
 from node.services.remote_s3.client import RemoteBucket
 
-T = TypeVar("T")
-
 PROBE_KEEP_S = 30.0
 PROBE_TIMEOUT_S = 60.0  # for all requests of one probe
 _MIN_PROBE_INTERVAL_S = 0.25  # also if the clock of the node that queued a version is ahead
@@ -36,7 +33,7 @@ class Undeliverable(Exception):
     """No retry can succeed. The text gives the reason."""
 
 
-class _SharedProbe(Generic[T]):
+class _SharedProbe[T]:
     """Keeps the result of a probe. Those who wait for it also share its error, which is not kept."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -60,7 +57,7 @@ class _SharedProbe(Generic[T]):
         raise result
 
 
-async def _return_error(probe: Callable[[], Awaitable[T]]) -> T | HoldfastError:
+async def _return_error[T](probe: Callable[[], Awaitable[T]]) -> T | HoldfastError:
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return await probe()

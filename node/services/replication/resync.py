@@ -235,7 +235,7 @@ class ResyncJob:
                 if (due_s := await self._continue_scan(bucket, until)) is not None:
                     self._drop_running_scan(bucket)
                     self._next_due_s = min(self._next_due_s, due_s)
-            except (ScanInterrupted, ComparisonPaused):
+            except ScanInterrupted, ComparisonPaused:
                 continue
             except _AwaitsMigration:
                 blocked += 1

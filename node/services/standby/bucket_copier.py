@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TypeVar
 
 from node.base.errors import PreconditionFailed
 from node.base.model.buckets import MIGRATION, BucketInfo
@@ -25,7 +24,6 @@ from node.services.standby.key_source import LocalData, is_copied_bucket, to_buc
 from node.services.standby.unsent import Rejoin, UnsentStore
 from node.services.standby.version_ranges import find_bucket, new_deadline
 
-T = TypeVar("T")
 _CONCURRENT_KEYS = 16
 
 
@@ -196,7 +194,7 @@ class BucketCopier:
         await self._entries.add(entry, deadline=new_deadline(self._objects))
 
 
-async def _run_for_keys(run: Callable[[str], Awaitable[T]], keys: list[str]) -> list[T]:
+async def _run_for_keys[T](run: Callable[[str], Awaitable[T]], keys: list[str]) -> list[T]:
     """After an error, no call is still running."""
     results: list[T] = []
     for at in range(0, len(keys), _CONCURRENT_KEYS):

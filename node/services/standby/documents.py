@@ -12,14 +12,12 @@ from __future__ import annotations
 
 import hashlib
 import math
-from typing import Generic, TypeVar
 
 import msgspec
 
 from node.base.model.standby import StandbyLink, StandbyProgress
 from node.services.documents.store import DocumentCorrupt, DocumentStore
 
-T = TypeVar("T")
 ALL_BUCKETS = ""
 
 
@@ -66,7 +64,7 @@ def identify_term(link: StandbyLink) -> str:
     return f"{hashlib.sha256(link.secret).hexdigest()[:16]}-{link.term}"
 
 
-class TermDocument(Generic[T]):
+class TermDocument[T]:
     """A value that holds for one term of one link."""
 
     def __init__(self, documents: DocumentStore, name: str, kind: type[T]) -> None:

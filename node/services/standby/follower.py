@@ -220,7 +220,7 @@ class Follower:
     async def _copy(self, work: Work) -> None:
         try:
             is_retained = await (self._copy_key(work) if work.key else self._copy_bucket(work))
-        except (BucketDiffers, NoSuchBucket):
+        except BucketDiffers, NoSuchBucket:
             if work.key:
                 self._queue.add(Change(work.bucket), work.before, may_delete=work.may_delete)
             raise

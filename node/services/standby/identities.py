@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgspec
 
@@ -37,7 +36,6 @@ MAX_RANGES = 512  # so that a request stays small
 VERSIONS_KEPT = 8  # they share all rows that did not change
 
 Call = Callable[[bytes], Awaitable[bytes]]
-_T = TypeVar("_T")
 
 
 class _ReadChanges(msgspec.Struct, frozen=True, tag="changes"):
@@ -255,7 +253,7 @@ async def _ask(call: Call, request: _Request) -> _Page:
     return page
 
 
-def _decode(data: bytes, kind: type[_T]) -> _T:
+def _decode[T](data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except msgspec.DecodeError as error:

@@ -76,7 +76,7 @@ def open_request(secret: bytes, sealed: bytes) -> Request | None:
     try:
         plain = cipher.decrypt(_NONCE, memoryview(sealed)[_HEADER_BYTES:], sealed[:_HEADER_BYTES])
         return msgspec.msgpack.decode(plain, type=Request)
-    except (InvalidTag, msgspec.DecodeError):
+    except InvalidTag, msgspec.DecodeError:
         return None
 
 
@@ -93,7 +93,7 @@ def open_response(secret: bytes, sealed_request: bytes, sealed: bytes) -> Respon
         data = memoryview(sealed)[_SALT_BYTES:]
         plain = cipher.decrypt(_NONCE, data, sealed_request[:_HEADER_BYTES])
         return msgspec.msgpack.decode(plain, type=Response)
-    except (InvalidTag, msgspec.DecodeError):
+    except InvalidTag, msgspec.DecodeError:
         return None
 
 

@@ -140,7 +140,7 @@ class HttpTransport:
                 async with asyncio.timeout(PROBE_TIMEOUT_S):
                     await self._ask(link, url, Request(None, PROBE_TIMEOUT_S))
                 responding.add(url)
-            except (HoldfastError, TimeoutError):
+            except HoldfastError, TimeoutError:
                 self._avoid(url)
 
         await asyncio.gather(*map(probe, link.peer_urls))

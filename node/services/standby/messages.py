@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import msgspec
 
 from node.base.model.standby import StandbyProgress
@@ -18,8 +16,6 @@ from node.services.standby.key_messages import (
     ReadData,
 )
 from node.services.standby.roles import Side
-
-T = TypeVar("T")
 
 
 class _Request(msgspec.Struct, frozen=True, tag=True):
@@ -138,7 +134,7 @@ class Reply(msgspec.Struct, frozen=True):
 encode = msgspec.msgpack.Encoder().encode
 
 
-def decode(data: bytes | msgspec.Raw, kind: type[T]) -> T:
+def decode[T](data: bytes | msgspec.Raw, kind: type[T]) -> T:
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except msgspec.DecodeError as error:

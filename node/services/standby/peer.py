@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from node.base.errors import Unavailable
 from node.base.model.standby import Role, StandbyLink
@@ -11,8 +10,6 @@ from node.runtime.observe.log import Log
 from node.services.standby import messages, roles
 from node.services.standby.interfaces import LinkRefused, LinkStore, Transport
 from node.services.standby.roles import Side
-
-T = TypeVar("T")
 
 
 class PrimaryRolledBack(LinkRefused):
@@ -54,7 +51,7 @@ class Peer:
     def describe_own_side(self, link: StandbyLink) -> Side:
         return roles.describe_side(link, self.cluster_id, self.now())
 
-    async def call(
+    async def call[T](
         self, link: StandbyLink, request: messages.Request, kind: type[T], *, deadline: float
     ) -> tuple[T, Side]:
         message = messages.encode(messages.Call(self.describe_own_side(link), request))

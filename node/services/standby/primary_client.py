@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +21,6 @@ from node.services.standby import key_messages, messages, roles
 from node.services.standby.documents import FollowerState
 from node.services.standby.peer import Peer, PrimaryRolledBack
 
-T = TypeVar("T")
 CALL_TIMEOUT_S = 20.0
 _TRANSFER_TIMEOUT_S = 120.0  # for a few MiB, beside other transfers on a slow link
 _IDENTITIES_CHECK_S = 0.1
@@ -59,20 +57,20 @@ class PrimaryClient:
         self._marks_begun = self._latest_mark_raised = 0
         self._mark_error: HoldfastError = Unavailable()
 
-    async def call(
+    async def call[T](
         self, request: messages.Request, kind: type[T], timeout_s: float = CALL_TIMEOUT_S
     ) -> T:
         deadline = self._clock.monotonic() + timeout_s
         answer, _ = await self._peer.call(self._get_link(), request, kind, deadline=deadline)
         return answer
 
-    async def read(self, request: messages.Request, kind: type[T]) -> T:
+    async def read[T](self, request: messages.Request, kind: type[T]) -> T:
         """Calls the primary for something that will be applied."""
         answer = await self.call(request, kind, _TRANSFER_TIMEOUT_S)
         await self.raise_mark()
         return answer
 
-    async def _read_after_identities(self, request: messages.Request, kind: type[T]) -> T:
+    async def _read_after_identities[T](self, request: messages.Request, kind: type[T]) -> T:
         """An object must not arrive before its master key, or before the policy that was to hide it."""
         answer = await self.read(request, kind)
         needed, deadline = self._identity_version, self._clock.monotonic() + CALL_TIMEOUT_S

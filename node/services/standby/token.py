@@ -54,7 +54,7 @@ def decode_token(text: str) -> Invitation:
         if zlib.crc32(data) != int.from_bytes(checksum):
             raise ValueError("wrong checksum")
         return msgspec.msgpack.decode(data, type=Invitation)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise _invalid(
             f"The token is incomplete or mistyped. Copy all of it from {_SOURCE}."
         ) from None

@@ -12,14 +12,12 @@ import contextlib
 import errno
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 from node.base.limits import MIB
 from node.storage_engine.errors import NO_SPACE_ERRORS, DriveError
 from node.storage_engine.folder_files import FreeSpace
 
 DRIVE_BALLAST_BYTES = 64 * MIB
-T = TypeVar("T")
 
 NAME = "ballast"  # RocksDB ignores files that it does not know
 PARTS = 4
@@ -59,7 +57,7 @@ class BallastFile:
         ):
             self._allocate()
 
-    def shrink_until_done(self, work: Callable[[], T]) -> T:
+    def shrink_until_done[T](self, work: Callable[[], T]) -> T:
         while True:
             try:
                 return work()

@@ -304,7 +304,9 @@ class Catalog:
         Rows of one kind are added together, because RocksDB inserts neighbors faster.
         """
         rows, since_s = [row_format.REGISTER + key for key in registers], self.wall()
-        self._rows.update(zip(rows, map(row_format.encode, rows, registers.values()), strict=True))
+        self._rows.update(
+            zip(rows, map(row_format.encode, rows, registers.values(), strict=False), strict=True)
+        )
         self.mark_unsynced(rows[0])
         self._unsynced.update(dict.fromkeys(rows, self.marked))
         for key, register in registers.items():

@@ -33,7 +33,7 @@ def accept_plain_commits(
         registers, usage, size_bytes = _plan_rows(catalog, commits)
         if size_bytes:
             space.reserve_space(size_bytes, catalog.is_move)
-    except (DriveError, rec.RecordError):
+    except DriveError, rec.RecordError:
         return {}  # only the commits concerned must fail
     if not registers:
         return {}

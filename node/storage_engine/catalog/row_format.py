@@ -32,7 +32,7 @@ import struct
 from collections.abc import Iterable, Sequence
 from functools import partial
 from operator import itemgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
@@ -44,9 +44,6 @@ from node.base.protocol.drive_ops import DriveFault, RebuildCheckpoint, ScrubSta
 from node.base.protocol.register import EntryRow as EntryRow
 from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.errors import DriveError
-
-T = TypeVar("T")
-B = TypeVar("B", bytes, memoryview)
 
 BLOB_FORMAT, SEGMENT_FORMAT = 1, 2
 
@@ -199,7 +196,7 @@ def append_checksum(row: bytes, payload: bytes | memoryview) -> bytes:
     return b"".join((payload, xxh3_64_digest(payload, xxh3_64_intdigest(row))))
 
 
-def verify_checksum(row: bytes, value: B) -> B:
+def verify_checksum[B: (bytes, memoryview)](row: bytes, value: B) -> B:
     """Returns the payload of a row. Raises DriveError(CORRUPT) if the checksum fails."""
     payload = value[:-8]
     if len(value) < 8 or xxh3_64_digest(payload, xxh3_64_intdigest(row)) != value[-8:]:
@@ -212,7 +209,7 @@ def encode(row: bytes, value: msgspec.Struct) -> bytes:
     return payload + xxh3_64_digest(payload, xxh3_64_intdigest(row))
 
 
-def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
+def _decode[T](kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
     payload = verify_checksum(row, value)
     try:
         return kind.decode(payload)

@@ -85,7 +85,7 @@ class ScanOps:
                 return drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
             newest = register.entries[-1]
             record = rec.decode(newest.record)
-        except (DriveError, rec.RecordError):
+        except DriveError, rec.RecordError:
             return drive_ops.CatalogEntry(key, ep.ZERO, b"", False, 0, False)
         if newest.shard == row_format.SHARD_LOST or self._catalog.is_in_missing_segment(
             newest.shard
@@ -126,7 +126,7 @@ class ScanOps:
         try:
             register = self._catalog.load_key_state(key)
             tombstones = [entry for entry in register.entries if _is_tombstone(entry)]
-        except (DriveError, rec.RecordError):
+        except DriveError, rec.RecordError:
             return None  # the scrub finds corrupt rows, and repair restores them
         if not tombstones:
             self._catalog.unindex_tombstone(key)

@@ -64,7 +64,7 @@ class ScrubOps:
             try:
                 register = catalog.load_key_state(key)
                 records = [(entry, rec.decode(entry.payload.record)) for entry in register.entries]
-            except (DriveError, rec.RecordError):
+            except DriveError, rec.RecordError:
                 faults.append((key, ep.ZERO, "row"))
                 records = []
             for entry, record in records:

@@ -266,7 +266,7 @@ class SegmentStore:
             if evict:
                 file.evict(offset, length)
             return row_format.verify_checksum(key + epoch, memoryview(data))
-        except (FileNotFoundError, DriveError):
+        except FileNotFoundError, DriveError:
             return b""  # the reader uses another drive and reports this one
         except OSError:
             return None

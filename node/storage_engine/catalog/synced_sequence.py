@@ -22,7 +22,7 @@ def read_synced_sequence(catalog_path: str) -> int:
     try:
         with open(os.path.join(catalog_path, NAME), "rb") as file:
             number, complement = _RECORD.unpack(file.read(_RECORD.size))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0
     return int(number) if complement == ~number else 0
 

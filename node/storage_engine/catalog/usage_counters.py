@@ -63,7 +63,9 @@ class UsageCounters:
                 self._has_checksums |= catalog.get(row_format.ROW_KEY_CHECKSUMS) is not None
             total = catalog.get(row_format.ROW_USAGE_TOTAL)
             for row, value in stored if total is None else [(row_format.ROW_USAGE_TOTAL, total)]:
-                self._total = list(map(operator.add, self._total, _decode_numbers(row, value)))
+                self._total = list(
+                    map(operator.add, self._total, _decode_numbers(row, value), strict=False)
+                )
             self._recount.load()
         except DriveError:
             self.invalidate()

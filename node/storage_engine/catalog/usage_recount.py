@@ -140,7 +140,7 @@ class UsageRecount:
             entries = row_format.decode_register(row, value).entries
             if entries and entries[0].epoch not in self._catalog.in_doubt.get(row[1:], ()):
                 return rec.decode_usage_contribution(entries[0].record)
-        except (DriveError, rec.RecordError, msgspec.MsgspecError):
+        except DriveError, rec.RecordError, msgspec.MsgspecError:
             return _UNREADABLE
         return NOTHING
 

@@ -73,7 +73,7 @@ class WatermarkStore:
             return ()
         try:
             return _watermarks.decode(row_format.verify_checksum(ROW_WATERMARKS, row))
-        except (DriveError, msgspec.MsgspecError):
+        except DriveError, msgspec.MsgspecError:
             return ()  # other drives also store them
 
     def store_watermarks(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:

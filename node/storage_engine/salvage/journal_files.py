@@ -139,7 +139,7 @@ class JournalDirectory:
     def list_numbers(self) -> list[int]:
         try:
             names = os.listdir(self._path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return []
         return sorted(int(name) for name in names if len(name) == 10 and name.isdecimal())
 

@@ -97,7 +97,7 @@ class JournalUpkeep:
                 if self.has_work:
                     factor = 0.1 if self._is_urgent else _PAUSE_FACTOR
                     pause_s = min(IDLE_S, factor * (time.monotonic() - began))
-            except (DriveError, OSError):
+            except DriveError, OSError:
                 pause_s = RETRY_AFTER_S
 
     def _report(self, message: str) -> None:

@@ -76,7 +76,7 @@ def _is_intact_file(path: Path, data_id: bytes) -> bool:
     try:
         with path.open("rb") as file:
             verify_all_blocks(file.fileno(), data_id)
-    except (OSError, DriveError):
+    except OSError, DriveError:
         return False
     return True
 

@@ -122,6 +122,6 @@ def _is_intact(file: SegmentFile, shard: IndexedShard) -> bool:
     try:
         data = file.read(shard.location.offset, shard.location.length)
         row_format.verify_checksum(shard.key + shard.epoch, memoryview(data))
-    except (OSError, DriveError):
+    except OSError, DriveError:
         return False
     return True

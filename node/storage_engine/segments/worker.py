@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator
 from typing import Any
 
 Step = Callable[[], Any]
-Steps = Generator[Step, Any, None]
+Steps = Generator[Step, Any]
 
 _MIN_PAUSE_S = 0.0002  # locks are not fair, so the serving thread needs a moment to take its turn
 

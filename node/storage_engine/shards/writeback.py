@@ -15,7 +15,7 @@ _WRITE = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting
 def _load_sync_file_range() -> Callable[[int, int, int, int], int] | None:
     try:
         call = ctypes.CDLL(None, use_errno=True).sync_file_range
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None  # unavailable; the final sync does all the work
     call.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
     call.restype = ctypes.c_int

@@ -22,7 +22,7 @@ def check(data):
     try:
         files = json.loads(json_edits.edit_json(data))
         archive = iam_archive(dict(files))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return  # not an object with a member for each file
     try:
         export, _ = read_archive(archive)

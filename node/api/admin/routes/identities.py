@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from itertools import islice
-from typing import TypeVar
 
 import msgspec
 from fastapi import APIRouter, Request
@@ -35,9 +34,6 @@ from node.base import limits
 from node.base.errors import CodedError
 from node.services.identity import archive_import
 from node.services.identity.steps import iter_in_steps
-
-_Entity = TypeVar("_Entity")
-_Model = TypeVar("_Model")
 
 
 def add_identity_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
@@ -93,13 +89,13 @@ def serialize_policy(document: object) -> str:
     return document if isinstance(document, str) else json.dumps(document)
 
 
-async def describe_page(
+async def describe_page[Entity, Model](
     allowed: AuthorizedDirectory,
-    describe: Callable[[AuthorizedDirectory, _Entity], _Model],
-    table: Table[_Entity],
+    describe: Callable[[AuthorizedDirectory, Entity], Model],
+    table: Table[Entity],
     after: str,
     size: int = 0,
-) -> tuple[_Model, ...]:
+) -> tuple[Model, ...]:
     """Returns the models of the next `size` entities, by default a page of the admin API."""
     page = islice(table.iter_after(after), size or limits.ADMIN_PAGE)
     return tuple([describe(allowed, entity) async for entity in iter_in_steps(page)])

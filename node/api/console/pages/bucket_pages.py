@@ -76,7 +76,7 @@ async def _may_create_key(
             {"UserName": bucket_keys.build_user_name(bucket, bytes(4)), "Path": bucket_keys.PATH},
             deadline=min(soon, get_request_deadline(request)),
         )
-    except (AuthError, HoldfastError):  # without the identities, no key can be created either
+    except AuthError, HoldfastError:  # without the identities, no key can be created either
         return False
     return may_create_bucket_key(allowed, bucket)
 

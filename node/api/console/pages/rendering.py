@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 from urllib.parse import quote, urlencode
 
 import jinja2
@@ -43,9 +43,6 @@ _TYPES = {
 }
 
 
-Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MenuEntry:
     """A menu entry, shown to users who are allowed `action` (empty: all users). `icon` is an ID in icons.svg."""
@@ -61,7 +58,7 @@ class MenuEntry:
 
 
 class PageRouter(APIRouter):
-    def page_route(self, path: str) -> Callable[[Endpoint], Endpoint]:
+    def page_route[Endpoint: Callable[..., Any]](self, path: str) -> Callable[[Endpoint], Endpoint]:
         return self.api_route(path, methods=["GET", "HEAD"], response_model=None)
 
 

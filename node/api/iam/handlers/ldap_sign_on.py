@@ -60,7 +60,7 @@ async def _record_user(
     if old is None or not is_current or (has_quorum and not ldap.is_stored(old, user)):
         try:
             directory = await call.update_directory(ldap.confirm_user, directory, user)
-        except (Unavailable, DirectoryError, IdentitiesReadOnly):
+        except Unavailable, DirectoryError, IdentitiesReadOnly:
             if not is_current:
                 raise
     record = own_keys.find_record(directory, sign_in)

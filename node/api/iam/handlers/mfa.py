@@ -121,7 +121,7 @@ async def verify_code(call: IamRequest) -> float:
         return await call.identity.mfa_verifier.verify(
             call.account_id, principal.name, device, call["TokenCode"], deadline=call.deadline
         )
-    except (IamApiError, WrongCode, NoSuchMfaDevice):
+    except IamApiError, WrongCode, NoSuchMfaDevice:
         raise IamApiError(
             "AccessDenied",
             "MultiFactorAuthentication failed: the code is not valid for the caller's "

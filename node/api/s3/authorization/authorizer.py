@@ -433,7 +433,7 @@ class S3Authorizer:
             request.decided_by_record += (permission,)
         try:
             return await self._head_object(target, request.deadline)
-        except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
+        except NoSuchKey, NoSuchVersion, IsDeleteMarker:
             return None
 
     async def _head_object(self, target: TargetResource, deadline: float) -> Record:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from iam.errors import AuthError
 from node.api.s3.messages import codec
@@ -17,8 +16,6 @@ from node.base.xml_writer import elements, render_rows
 _PAGING_PARAMETERS = ("max-buckets", "continuation-token", "prefix", "bucket-region")
 _READ_BUCKETS = 100  # read and authorized between yields to the event loop
 _NO_BUCKETS: BucketPage[BucketSummary] = BucketPage((), None)
-
-T = TypeVar("T")
 
 
 async def list_buckets(request: Request) -> Reply:
@@ -109,7 +106,7 @@ async def _list_buckets_as_minio(
     return await select_account_buckets(request, select, after, limit, prefix=prefix, until=until)
 
 
-async def select_account_buckets(
+async def select_account_buckets[T](
     request: Request,
     select: Callable[[BucketInfo], Awaitable[T | None]],
     after: str,

@@ -105,7 +105,7 @@ async def copy_object(request: Request) -> Reply:
             conditions=wire.parse_write_conditions(request.headers),
             deadline=request.deadline,
         )
-    except (NoSuchKey, NoSuchVersion):
+    except NoSuchKey, NoSuchVersion:
         await request.services.authorizer.authorize_missing_key(request, bucket, key)
         raise
     except IsDeleteMarker as error:
@@ -146,7 +146,7 @@ async def copy_part(request: Request) -> Reply:
             check_source=origin.check_found,
             deadline=request.deadline,
         )
-    except (NoSuchKey, NoSuchVersion):
+    except NoSuchKey, NoSuchVersion:
         await request.services.authorizer.authorize_missing_key(request, bucket, key)
         raise
     except IsDeleteMarker as error:

@@ -175,5 +175,5 @@ async def _find_object(request: Request, version: str = "") -> Record | None:
         return await request.store.head(
             request.bucket, request.key, version=version, deadline=request.deadline
         )
-    except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
+    except NoSuchKey, NoSuchVersion, IsDeleteMarker:
         return None

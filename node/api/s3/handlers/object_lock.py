@@ -255,7 +255,7 @@ def _parse_retention_mode(text: str) -> RetentionMode:
 def _parse_retain_until(text: str, now_ns: int) -> int:
     try:
         until_ns = codec.parse_iso_date(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise malformed_xml_error(
             "The retain until date must be provided in ISO 8601 format"
         ) from None

@@ -47,7 +47,7 @@ async def build_object_status_headers(
                     found += await _permitted_tag_count_header(request, record)
                 if OBJECT_LOCK in info.settings:
                     found += await _permitted_object_lock_headers(request, record)
-    except (Unavailable, TimeoutError):
+    except Unavailable, TimeoutError:
         if read:
             found.append((INCOMPLETE_METADATA.encode(), b"true"))
     except ClientError:

@@ -101,7 +101,7 @@ async def _is_object_readable(request: Request, key: str) -> bool:
         check_object_key(key)
         await request.authorize("s3:GetObject", request.bucket, key)
         await request.store.head(request.bucket, key, deadline=request.deadline)
-    except (AuthError, ClientError):
+    except AuthError, ClientError:
         return False
     return True
 
@@ -114,7 +114,7 @@ async def _serve_error_document(
     request.headers = {}  # ranges and conditions applied to the original object
     try:
         reply = await _serve_object_or_redirect(request, site.error_key)
-    except (AuthError, ClientError):
+    except AuthError, ClientError:
         return None
     if reply.status == 200:  # a redirect keeps its status
         reply.status = fault.status

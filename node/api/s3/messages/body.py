@@ -355,7 +355,7 @@ def _parse_content_md5(text: str | None) -> bytes | None:
         return None
     try:
         value = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         value = b""
     if len(value) != 16:
         raise CodedError("InvalidDigest", "The Content-MD5 you specified is not valid.")

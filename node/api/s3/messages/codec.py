@@ -67,7 +67,7 @@ def parse_http_date(text: str) -> float | None:
     """Returns a Unix timestamp, or None for an invalid date (RFC 9110 ignores such a condition)."""
     try:
         when = parsedate_to_datetime(text)
-    except (TypeError, ValueError, IndexError, OverflowError):
+    except TypeError, ValueError, IndexError, OverflowError:
         try:
             when = datetime.fromisoformat(text)  # S3 also accepts ISO 8601
         except ValueError:
@@ -76,7 +76,7 @@ def parse_http_date(text: str) -> float | None:
         when = when.replace(tzinfo=UTC)
     try:
         return when.timestamp()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return None
 
 
@@ -95,7 +95,7 @@ def parse_continuation_token(token: str) -> str:
         if data[:1] != b"1":
             raise ValueError
         return data[1:].decode()
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         raise CodedError(
             "InvalidArgument",
             "The continuation token provided is incorrect",

@@ -198,7 +198,7 @@ def parse_checksums(headers: Mapping[str, str]) -> dict[str, str]:
 def is_valid_checksum(algorithm: str, value: str) -> bool:
     try:
         return len(base64.b64decode(value, validate=True)) == ALGORITHMS[algorithm].digest_bytes
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
 
 

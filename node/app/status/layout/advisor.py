@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -30,8 +29,6 @@ from node.cluster.layout.recovery import (
 )
 from node.runtime.interfaces import Clock, CpuExecutor
 
-T = TypeVar("T")
-
 _TIMEOUT_S = 10.0
 _MAX_AGE_S = 60.0  # free space changes a result too
 _COST_FACTOR = 100  # an open console spends at most this fraction of a core on repetitions
@@ -39,7 +36,7 @@ _RESIZE_COST_FACTOR = 10  # the same while the drives' sizes or fill keep changi
 _RESIZE_SHARE = 0.02
 
 
-class CachedResult(Generic[T]):
+class CachedResult[T]:
     """Runs one computation at a time, and keeps the result for as long as its key stays the same."""
 
     def __init__(self, cpu: CpuExecutor, clock: Clock, default: T) -> None:

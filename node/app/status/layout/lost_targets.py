@@ -36,7 +36,9 @@ def is_rebuilt_weaker(before: ClusterLayout, after: ClusterLayout) -> bool:
         old, new = before.sets_by_index[index], after.sets_by_index[index]
         was = measure_set_spread(before, old.geometry, old.drives)
         now = measure_set_spread(after, new.geometry, new.drives)
-        if old.drives != new.drives and not now.covers(Spread(*map(min, was, intended))):
+        if old.drives != new.drives and not now.covers(
+            Spread(*map(min, was, intended, strict=False))
+        ):
             return True
     return False
 

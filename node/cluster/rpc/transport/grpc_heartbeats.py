@@ -191,7 +191,7 @@ class GrpcHeartbeatSender:
         sent_at, response = time.monotonic(), None
         try:
             response = channel.call(beat, timeout=timeout_s)
-        except (grpc.RpcError, ValueError):  # ValueError: the channel was closed meanwhile
+        except grpc.RpcError, ValueError:  # ValueError: the channel was closed meanwhile
             return
         finally:
             rtt_s = time.monotonic() - sent_at

@@ -79,7 +79,7 @@ class PeerAcceptor:
         for _ in range(_ACCEPTS_PER_POLL):
             try:
                 connection, address = listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError:  # out of descriptors or memory
                 self._pause(listener)

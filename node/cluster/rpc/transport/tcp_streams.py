@@ -133,7 +133,7 @@ class TcpStreamListener:
                 if frame is not FrameKind.OPEN:
                     return
                 await self._serve_stream(pipe, bytes(kind).decode("ascii", "replace"))
-        except (HoldfastError, OSError):  # OSError: a timeout, or a failed TLS handshake
+        except HoldfastError, OSError:  # OSError: a timeout, or a failed TLS handshake
             return  # the stream's user has already seen the error
         finally:
             pipe.abort()

@@ -7,7 +7,6 @@ import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 
 import msgspec
@@ -24,7 +23,6 @@ from node.runtime.observe.metrics.identity import VaultMetrics
 TRANSIT_TIMEOUT_S = 3.0
 MAX_TRANSIT_RESPONSE_BYTES = 64 * KIB
 TRANSIT_CONCURRENCY = 8
-T = TypeVar("T")
 
 # Vault's own pattern for key names, so no name leads to another path of its API.
 _NAME = re.compile(r"\w([\w.-]*\w)?", re.ASCII)
@@ -74,7 +72,7 @@ class _VaultResponse:
     data: object
     reason: str
 
-    def parse_data(self, kind: type[T]) -> T:
+    def parse_data[T](self, kind: type[T]) -> T:
         """Returns the data of a successful response. Raises VaultUnavailable for any other."""
         if self.status == 403 and "invalid token" in self.reason:
             raise TokenRejected("Vault rejects the node's token, which has expired or was revoked")

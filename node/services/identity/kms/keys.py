@@ -15,7 +15,6 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from iam.errors import SealBroken, WrongSecret
@@ -27,9 +26,6 @@ from node.runtime.guard.remote_waits import RemoteWaits
 from node.runtime.interfaces import Clock, Rng
 from node.services.encryption import KeyRing, require_vault_feature_level
 from node.services.identity.kms.client import DataKey, VaultTransitClient, transit_key_version
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +186,7 @@ def _split_wrapped_key(wrapped: bytes) -> tuple[str, bytes]:
     return ciphertext, wrapped[end:]
 
 
-def _cache_put(entries: OrderedDict[K, V], name: K, value: V) -> None:
+def _cache_put[K, V](entries: OrderedDict[K, V], name: K, value: V) -> None:
     """Evicts the least recently used entry above TRANSIT_KEY_CACHE_SIZE."""
     entries[name] = value
     entries.move_to_end(name)

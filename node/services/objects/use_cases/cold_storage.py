@@ -204,7 +204,7 @@ class ColdStorageOperations(MetadataOperations):
             await self.update_version_record(
                 bucket, key, version, here, staged=staged, deadline=deadline
             )
-        except (ClientError, LockContended, QuorumLost, Undecided):  # no record references them
+        except ClientError, LockContended, QuorumLost, Undecided:  # no record references them
             self._discard_staged_shards(view, stored)
             raise
 

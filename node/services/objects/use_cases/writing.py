@@ -235,7 +235,7 @@ class WriteOperations(StoreOperations):
                     view, stored = await restage_body(
                         body_writer, view, (info.name, key), stored, error, budget_s
                     )
-        except (ClientError, LockContended, QuorumLost, Undecided):
+        except ClientError, LockContended, QuorumLost, Undecided:
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
             body_writer.discard_staged(view, stored)
             raise

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +21,6 @@ COLLECT_PAGE = 500  # tombstones per drive operation
 COLLECT_DEADLINE_S = 10.0  # per round of drive operations
 
 Tombstone = tuple[bytes, bytes]  # key, epoch
-R = TypeVar("R", drive_ops.Done, drive_ops.TombstoneStates)
 
 _COLLECTABLE = frozenset((TombstoneState.ALONE, TombstoneState.GONE))
 
@@ -105,7 +103,7 @@ class TombstoneRangeHandler:
         )
         return collectable, len(repairs)
 
-    async def _run_on_all_drives(
+    async def _run_on_all_drives[R: (drive_ops.Done, drive_ops.TombstoneStates)](
         self, view: SetView, ops: Sequence[drive_ops.DriveOp], expected: type[R]
     ) -> list[list[R]]:
         """Returns each occupied slot's replies. Each operation has its own messages, because keys can be long."""

@@ -148,5 +148,5 @@ async def until_formatted(dispatcher: DriveDispatcher, index: int, data: bytes) 
                     index, drive_ops.FormatWrite(data), deadline=deadline
                 )
                 return
-            except (DeadlineExceeded, TargetDown):
+            except DeadlineExceeded, TargetDown:
                 await asyncio.sleep(0.1)

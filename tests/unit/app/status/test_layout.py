@@ -85,7 +85,9 @@ def test_one_set_of_unequal_drives_is_told_of_a_narrower_code() -> None:
     ids = (B0, B1, C0, C1)
     layout = set_plan(LAYOUT, (PlannedSet(drives=ids, parity=2, share=POINTS),))
     assert not suggestions.suggest_spreading(layout, list(map(report, ids)))
-    (line,) = suggestions.suggest_spreading(layout, list(map(report, ids, (TB, 4 * TB) * 2)))
+    (line,) = suggestions.suggest_spreading(
+        layout, list(map(report, ids, (TB, 4 * TB) * 2, strict=False))
+    )
     assert "layout set 1+1 --weaker`" in line and "survive the failure of 1 drive" in line
 
 

@@ -109,7 +109,7 @@ def test_a_full_cluster_grows_and_never_becomes_weaker_or_smaller(seed):
         hardware.change(changes.use_new_drives)
         after = hardware.plan(assess)
         assert after.codes == before.codes and after.usable_bytes >= before.usable_bytes
-        assert all(map(operator.ge, hardware.try_all_failures(), tolerance))
+        assert all(map(operator.ge, hardware.try_all_failures(), tolerance, strict=False))
 
 
 def test_a_drive_grows_into_a_mirror_only_on_request():

@@ -36,7 +36,7 @@ def test_a_failure_is_recovered_safely_or_by_following_the_advice(seed, monkeypa
             hardware.add("new:1", 20)
         hardware.change(changes.use_new_drives, hardware.offline)
     assert hardware.offline.isdisjoint(hardware.layout.slots_by_drive)
-    assert all(map(operator.ge, hardware.try_all_failures(), tolerance))
+    assert all(map(operator.ge, hardware.try_all_failures(), tolerance, strict=False))
 
 
 def test_a_slot_that_fits_no_drive_is_divided():

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import CallPolicy, RetryPolicy
 from tests.fakes.virtual_time import LoopClock
-
-T = TypeVar("T")
 
 
 class NoJitterRng:
@@ -21,7 +19,7 @@ class NoJitterRng:
     def uniform(self, low: float, high: float) -> float:
         return low
 
-    def choice(self, items: Sequence[T]) -> T:
+    def choice[T](self, items: Sequence[T]) -> T:
         return items[0]
 
 

@@ -192,7 +192,7 @@ def test_replicas_equal_a_model_under_concurrent_changes_and_faults(seed: int) -
 
         for turn in range(150):
             modifications = [make_random_change(rng, 1000.0 + 300 * turn + n) for n in range(3)]
-            await asyncio.gather(*map(change_at, (1, 2, 3), modifications))
+            await asyncio.gather(*map(change_at, (1, 2, 3), modifications, strict=False))
             if rng.random() < 0.1:
                 from_scratch = list(stored.decode(stored.encode(model)).rows.scan())
                 assert list((await read_directory(world, 4)).rows.scan()) == from_scratch

@@ -83,7 +83,7 @@ async def test_closing_a_waiting_stream_frees_its_buffers() -> None:
     waits, ended = asyncio.Event(), asyncio.Event()
     held = []
 
-    async def frames() -> AsyncGenerator[StripeFrames, None]:
+    async def frames() -> AsyncGenerator[StripeFrames]:
         message = memoryview(bytearray(MIB))
         held.append(weakref.ref(message))
         try:

@@ -213,7 +213,7 @@ def test_continuous_collection_costs_writers_the_retries_of_one_floor_change() -
             return written
 
         kinds = [Conditions(), Conditions(if_none_match=("*",))] * 2
-        counts = await asyncio.gather(*map(write_new_keys, range(1, 5), kinds))
+        counts = await asyncio.gather(*map(write_new_keys, range(1, 5), kinds, strict=False))
         assert tombstones(world) == [0] * 4 and min(counts) >= 5
         attempts = {(op.key, op.record) for op in seen if isinstance(op, drive_ops.Commit)}
         by_writer = Counter(int(key.removeprefix(b"bucket\0new")[:1]) for key, _ in attempts)

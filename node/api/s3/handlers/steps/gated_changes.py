@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import TypeVar
 
 from node.api.s3.types import Request
 from node.base.errors import CodedError
@@ -23,10 +22,8 @@ _WITHOUT_TARGET = frozenset(
     }
 )
 
-T = TypeVar("T")
 
-
-async def run_change(
+async def run_change[T](
     request: Request, handler: Callable[[Request], Awaitable[T]], gate: WriteGate
 ) -> T:
     """A handler that authorizes the request itself must call `admit_change` afterwards."""

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.handlers.steps.events import require_event_room
 from node.api.s3.handlers.steps.gated_changes import READ_METHODS, run_change
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
-
-T = TypeVar("T")
 
 
 async def authorize_operation(request: Request, operation: Operation) -> None:
@@ -27,7 +24,7 @@ async def authorize_operation(request: Request, operation: Operation) -> None:
     await request.authorize(action, request.bucket, request.key or None)
 
 
-async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
+async def run_handler[T](request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
     """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
     assert request.operation is not None
     try:
@@ -38,7 +35,7 @@ async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T
         if (gate := request.services.write_gate) is None:
             return await handler(request)
         return await run_change(request, handler, gate)
-    except (NoSuchKey, NoSuchVersion):
+    except NoSuchKey, NoSuchVersion:
         if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
             authorizer = request.services.authorizer
             await authorizer.authorize_missing_key(request, request.bucket, request.key)
