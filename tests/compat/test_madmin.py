@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,22 +10,20 @@ import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.fakes.minio_archives import iam_archive
-from tests.servers.process import find_program
+from tests.servers.process import find_system_program
 
 # The build takes a minute. In CI, `mc admin` uses this library in tests/interop.
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
-SCENARIO = Path(__file__).with_name("madmin_scenario.go")
+MODULE = Path(__file__).with_name("madmin")
 
 
 @pytest.fixture(scope="session")
 def scenario(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("madmin")
-    shutil.copy(SCENARIO, folder)
-    environ = {**os.environ, "GOROOT": "", "CGO_ENABLED": "0"}
-    for step in ("mod init scenario", "get github.com/minio/madmin-go/v3@v3.0.109", "build"):
-        command = [find_program("go"), *step.split()]
-        subprocess.run(command, cwd=folder, env=environ, check=True, timeout=600)
-    return folder / "scenario"
+    program = tmp_path_factory.mktemp("madmin") / "scenario"
+    command = [find_system_program("go"), "build", "-buildvcs=false", "-o", program]
+    environ = {**os.environ, "CGO_ENABLED": "0"}
+    subprocess.run(command, cwd=MODULE, env=environ, check=True, timeout=600)
+    return program
 
 
 def test_madmin_go_scenario(world: DevCluster, scenario: Path, tmp_path: Path) -> None:
