@@ -28,7 +28,9 @@ SDK_DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
     "appending to an object": {
         "py: append": ("1", _MISSING),
         "py: put at an offset": ('"x"', _MISSING),
+        "java: append": ("x", _MISSING),
     },
+    "PutBucketCors": {"java: refuse to set CORS": (_MISSING, "[[GET] [*]]")},
     "ListMultipartUploads with a prefix": {"js: remove the upload /left": ("[]", '[["left",0]]')},
     "a copy of a `REDUCED_REDUNDANCY` object": {
         "py: the class of a copy": ('"REDUCED_REDUNDANCY"', "null"),
@@ -61,6 +63,7 @@ SDK_DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
     "an unknown tier or Lambda function": {
         "py: refuse an unknown tier": ("error InvalidStorageClass", _MISSING),
         "py: refuse a prompt": ("error BadRequest", "error MethodNotAllowed"),
+        "java: refuse a prompt": ("error BadRequest", "error MethodNotAllowed"),
     },
     "the key id of an SSE-KMS object": {
         "py: SSE-KMS headers": (
@@ -91,8 +94,8 @@ NOT_CALLED: dict[str, dict[str, str]] = {
             getBucketRegion makeRequest makeRequestStream""",
     },
     "java": {
-        _LOCAL: """builder close setTimeout ignoreCertCheck setAppInfo traceOn traceOff setAwsS3Prefix
-            enableAccelerateEndpoint disableAccelerateEndpoint enableDualStackEndpoint
-            disableDualStackEndpoint enableVirtualStyleEndpoint disableVirtualStyleEndpoint""",
+        _LOCAL: """builder close setTimeout setRetry ignoreCertCheck setAppInfo traceOn traceOff
+            setAwsS3Prefix enableDualStackEndpoint disableDualStackEndpoint enableVirtualStyleEndpoint
+            disableVirtualStyleEndpoint""",
     },
 }
