@@ -56,7 +56,7 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
         "put as STANDARD_IA": ("400 InvalidStorageClass", "200"),
         "put as GLACIER": ("400 InvalidStorageClass", "200"),
     },
-    "PutBucketCors": {"put CORS rules": ("501 NotImplemented", "200")},
+    "PutBucketCors, DeleteBucketCors": {"put CORS rules": ("501 NotImplemented", "200")},
     "ListMultipartUploads with a prefix": {
         "list uploads with a leading slash": ("value=/up/d", "value="),
         "list uploads by prefix": (

@@ -143,10 +143,19 @@ void objects() throws Exception {
   ask("list in pages", () -> list(listing(B).recursive(true).maxKeys(2).fetchOwner(true).startAfter("a")));
   ask("list v1", () -> list(listing(B).useApiVersion1(true).delimiter("/").maxKeys(2).useUrlEncodingType(false)));
   ask("list metadata", () -> list(listing(B).prefix("file").includeUserMetadata(true)));
-  ask("ACL", () -> client.getObjectAcl(at(GetObjectAclArgs.builder(), B, "a").build()).cannedAcl());
+  ask("ACL", () -> client.getObjectAcl(at(GetObjectAclArgs.builder(), B, "a").build()).accessControlList().grants().stream()
+      .map(one -> one.grantee().type() + " " + one.permission()).toList());
   for (var key : List.of("a", "large")) {
-    ask("attributes of " + key, () -> client.getObjectAttributes(at(GetObjectAttributesArgs.builder(), B, key)
-        .objectAttributes(List.of("ETag", "ObjectSize", "StorageClass", "Checksum", "ObjectParts")).build()).result());
+    var args = at(GetObjectAttributesArgs.builder(), B, key).objectAttributes(List.of("ETag", "ObjectSize", "StorageClass", "Checksum", "ObjectParts")).build();
+    ask("attributes of " + key, () -> {
+      var found = client.getObjectAttributes(args).result();
+      return List.of(found.etag(), found.objectSize(), found.storageClass(), found.checksum().checksumCRC32C());
+    });
+    ask("parts of " + key, () -> {
+      var found = client.getObjectAttributes(args).result();
+      var parts = found.objectParts();
+      return Arrays.asList(found.checksum().checksumType(), parts == null ? null : parts.parts().stream().map(Part::partSize).toList());
+    });
   }
   Callable<Object> tags = () -> client.getObjectTags(at(GetObjectTagsArgs.builder(), B, ODD).build()).get();
   step("tag", () -> client.setObjectTags(at(SetObjectTagsArgs.builder(), B, ODD).tags(TAGS).build()), tags);
@@ -293,7 +302,7 @@ void extensions() {
   step("snowball", () -> client.uploadSnowballObjects(UploadSnowballObjectsArgs.builder().bucket(V).objects(members).build()), () -> get(reading(V, "member")));
   var entries = Stream.of("fan/1", "fan/2").map(key -> PutObjectFanOutEntry.builder().key(key).build()).toList();
   step("fan out", () -> client.putObjectFanOut(PutObjectFanOutArgs.builder().bucket(B).stream(new ByteArrayInputStream(new byte[] {'x'}), 1).entries(entries).build()),
-      () -> list(listing(B).prefix("fan").recursive(true)));
+      () -> list(listing(B).prefix("fan").recursive(true)).stream().map(one -> ((List<?>) one).getFirst()).toList());
   step("append", () -> client.appendObject(at(AppendObjectArgs.builder(), B, "file").data(new byte[] {'x'}, 1).build()), () -> get(reading(B, "file")));
   run("refuse to restore", () -> client.restoreObject(at(RestoreObjectArgs.builder(), B, "a").request(new RestoreRequest(1, null, null, null, null, null)).build()));
   if (!url.startsWith("https")) return; // the SDK cannot sign a prompt without TLS

@@ -30,7 +30,17 @@ SDK_DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
         "py: put at an offset": ('"x"', _MISSING),
         "java: append": ("x", _MISSING),
     },
-    "PutBucketCors": {"java: refuse to set CORS": (_MISSING, "[[GET] [*]]")},
+    "a fan-out upload (one form for several keys)": {
+        "java: fan out": ("[fan/1, fan/2]", "error AccessDenied"),
+    },
+    "GetObjectAttributes": {
+        "java: parts of a": ("[null, [10]]", "[FULL_OBJECT, null]"),
+        "java: parts of large": ("[null, [5242880, 8]]", "[COMPOSITE, [5242880, 8]]"),
+    },
+    "PutBucketCors, DeleteBucketCors": {
+        "java: refuse to set CORS": (_MISSING, "[[GET] [*]]"),
+        "java: refuse to delete CORS": (_MISSING, "[]"),
+    },
     "ListMultipartUploads with a prefix": {"js: remove the upload /left": ("[]", '[["left",0]]')},
     "a copy of a `REDUCED_REDUNDANCY` object": {
         "py: the class of a copy": ('"REDUCED_REDUNDANCY"', "null"),

@@ -27,7 +27,7 @@ GRAMMAR = {
     "Owner": "DisplayName? ID?",
     "AccessControlList": "Grant*",
     "Grant": "Grantee? Permission?",
-    "Grantee": "DisplayName? EmailAddress? ID? URI?",
+    "Grantee": "DisplayName? EmailAddress? ID? Type? URI?",  # MinIO mode returns Type
 }
 CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
     "private": (),

@@ -85,7 +85,9 @@ async def _render_grantee(request: Request, grantee: str) -> Xml:
     else:
         name = await request.services.identity.get_owner_name(grantee, deadline=request.deadline)
         kind, content = "CanonicalUser", elements(ID=grantee, DisplayName=name or None)
-    return element("Grantee", content, attributes={"xmlns:xsi": XSI, "xsi:type": kind})
+    # minio-java fails without this element, which AWS does not send.
+    repeated = elements(Type=kind if request.services.minio_compatible else None)
+    return element("Grantee", content, repeated, attributes={"xmlns:xsi": XSI, "xsi:type": kind})
 
 
 async def _parse_requested_acl(

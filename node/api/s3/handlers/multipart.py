@@ -93,7 +93,7 @@ async def complete_upload(request: Request) -> Reply:
         deadline=request.deadline,
     )
     await queue_event_notification(request, "ObjectCreated:CompleteMultipartUpload", record)
-    # minio-java discards a result with a checksum, and so loses the ETag. It never sends a checksum itself.
+    # minio-java 8 discards a result with a checksum, and so loses the ETag. It never sends a checksum itself.
     uses_checksums = expected or any(part.checksums for part in parts)
     omits_checksums = request.services.minio_compatible and not uses_checksums
     reply = xml_reply(
