@@ -7,6 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 out="$(realpath -m "${1:-dist}")"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)"
+libc="$(getconf GNU_LIBC_VERSION | cut -d" " -f2)" # pip chooses wheels for this one
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 root="$work/root" home="$work/root/opt/holdfast"
@@ -20,8 +21,11 @@ echo "packages: installing Holdfast"
 # setuptools adds all that an earlier build left here to the wheel, including modules that have since been removed.
 rm -rf build/lib build/bdist.*
 "$python" -m venv --without-pip --without-scm-ignore-files "$home"
-.venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
-  --constraint constraints.txt '.[brokers]'
+pip_install=(.venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile
+  --constraint constraints.txt)
+# A cached build of zfec would look for libraries in the folder of the Python that compiled it.
+"${pip_install[@]}" --no-cache-dir zfec
+"${pip_install[@]}" '.[brokers]'
 
 echo "packages: generating the SBOM"
 cyclonedx_version=9.0.2
@@ -38,7 +42,7 @@ mkdir -p "$home/share"
 micromamba remove --yes --quiet --force --prefix "$home/python" \
   _openmp_mutex ca-certificates "ld_impl_linux-$(uname -m | sed s/x86_//)" libgomp libpython ncurses pip readline tk
 .venv/bin/python scripts/credit_python.py "$home/python" "$home/share"
-rm -rf "$home"/python/{conda-meta,include,man,share/{doc,man}} "$home"/python/lib/{*.a,cmake,pkgconfig} \
+rm -rf "$home"/python/{conda-meta,etc,include,man,share/{doc,man,python_compiler_compat}} "$home"/python/lib/{*.a,cmake,pkgconfig} \
   "$home"/python/lib/python3.*/{config-*,ensurepip,idlelib,tkinter,turtledemo}
 find "$home/python/bin" -mindepth 1 ! -path "$python" -delete
 strip "$python"
@@ -50,7 +54,8 @@ ln -s "../python/bin/${python##*/}" "$home/bin/python"
 printf '#!/opt/holdfast/bin/python\nfrom node.cli import main\n\nmain()\n' >"$home/bin/holdfast"
 chmod 755 "$home/bin/holdfast"
 find "$home" -name __pycache__ -prune -exec rm -r {} +
-.venv/bin/python -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home"/{,python/}lib/python"$(cat .python-version)"
+.venv/bin/python -W ignore::SyntaxWarning -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash \
+  "$home"/{,python/}lib/python3.??
 
 install -Dm 644 deploy/packages/holdfast.service "$root/usr/lib/systemd/system/holdfast.service"
 install -Dm 600 deploy/packages/holdfast.env "$root/etc/holdfast/holdfast.env"
@@ -77,7 +82,7 @@ Package: holdfast
 Version: $version
 Architecture: $architecture
 Maintainer: Holdfast maintainers
-Depends: ca-certificates, libc6 (>= 2.28), libstdc++6, passwd
+Depends: ca-certificates, libc6 (>= $libc), libstdc++6, passwd
 Recommends: libhighwayhash0
 Section: net
 Priority: optional
@@ -99,7 +104,7 @@ Version: $version
 Release: 1
 Summary: S3-compatible, erasure-coded storage cluster
 License: Apache-2.0
-Requires: ca-certificates, glibc >= 2.28, libstdc++, shadow-utils
+Requires: ca-certificates, glibc >= $libc, libstdc++, shadow-utils
 Recommends: highwayhash
 AutoReqProv: no
 %description

@@ -44,7 +44,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: azure/setup-helm@v5
       - run: scripts/release.sh python dist
       - run: scripts/release.sh chart dist "$IMAGE"
@@ -60,7 +60,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    # The packages require the Python version that built them, which is 3.11 here.
+    # The packages run on this C library and on newer ones.
     container: debian:12
     timeout-minutes: 30
     permissions:
@@ -69,11 +69,14 @@ jobs:
       - name: Install the build tools
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends \
-            ca-certificates gcc git libc6-dev make python3 python3-dev python3-venv rpm
+          apt-get install --yes --no-install-recommends ca-certificates gcc git libc6-dev make rpm
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: make packages
       - uses: actions/upload-artifact@v7
         with:

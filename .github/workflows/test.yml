@@ -43,10 +43,23 @@ jobs:
           fetch-depth: 0 # the upgrade tests run earlier releases
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
-        if: matrix.stage != 'core'
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: actions/setup-go@v6
+        if: matrix.stage == 'interop'
+        with:
+          go-version-file: tests/compat/madmin/go.mod
+          cache: false
+      - uses: actions/setup-java@v5
+        if: matrix.stage != 'core'
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: stCarolas/setup-maven@v5
+        if: matrix.stage != 'core'
+        with:
+          maven-version: 3.10.3
       - run: .ci/run "$TEST_STAGE"
         env:
           TEST_STAGE: ${{ matrix.stage }}

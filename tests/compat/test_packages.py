@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.dev_cluster import DevCluster
+from tests.servers.certificates import Certificates
 from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER
 from tests.servers.process import (
     Servers,
@@ -134,10 +135,12 @@ def overlay(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Overlay]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
+LIST_AUTHORITIES = "import ssl; print(ssl.create_default_context().get_ca_certs())"
 CHECKS = """
 holdfast --version
 holdfast export alerts | head -c 100
 bash -ec '. /usr/share/bash-completion/completions/holdfast; complete -p holdfast'
+test -s /opt/holdfast/share/licenses/python/LICENSE
 test -s /usr/share/fish/vendor_completions.d/holdfast.fish
 grep -q "^#compdef holdfast" /usr/share/zsh/*/_holdfast
 grep -q "^holdfast:" /etc/passwd
@@ -152,6 +155,7 @@ def check_installation(overlay: Overlay, install: str) -> None:
     sbom = json.loads(output[output.index("{\n") :])
     names = {each["name"] for each in sbom["components"]}
     assert {"holdfast", "rocksdict", "zfec"} <= names
+    assert {"python", "openssl"} <= names and "readline" not in names  # which is under the GPL
     assert {"aiokafka", "aiormq", "nats-py", "paho-mqtt", "redis"} <= names
     assert not Path("/opt/holdfast/share/sbom.cdx.json").exists()
     as_its_user = "setpriv --reuid holdfast --regid holdfast --clear-groups"
@@ -160,13 +164,15 @@ def check_installation(overlay: Overlay, install: str) -> None:
         start_and_use(servers, overlay.command(serve))
 
 
-def test_deb_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
+def test_deb_installs_program_unit_and_user(
+    packages: Path, overlay: Overlay, tmp_path: Path
+) -> None:
     (package,) = packages.glob("*.deb")
-    # Its Python is that of the package's dependency, which dpkg may not know of here.
-    check_installation(overlay, f"dpkg --install --force-depends {package} >&2")
-    overlay.run(
-        "holdfast --version && dpkg --purge --force-depends holdfast && test ! -e /opt/holdfast/bin"
-    )
+    check_installation(overlay, f"dpkg --install {package} >&2")
+    # The included Python must trust a CA that the owner adds to the system.
+    overlay.run(f"cat {Certificates(tmp_path).ca} >>/etc/ssl/certs/ca-certificates.crt")
+    assert "test CA" in overlay.run(f"/opt/holdfast/bin/python -c '{LIST_AUTHORITIES}'")
+    overlay.run("holdfast --version && dpkg --purge holdfast && test ! -e /opt/holdfast")
 
 
 def test_systemd_runs_a_node_of_a_cluster(packages: Path) -> None:
@@ -251,7 +257,7 @@ def test_cli_from_a_tool_operates_a_node(tool: str, checkout: Path) -> None:
             checkout,
             find_program(tool),
             *documented_arguments(tool),
-            UV_PYTHON=sys.executable,
+            UV_PYTHON_DOWNLOADS="never",
             **places,
         )
         program = servers.dir / "bin/holdfast"
