@@ -28,6 +28,7 @@ from pathlib import Path
 from bench.keys import name_key
 from bench.loop_drives import LoopDrive, create_loop_drives, find_missing_facility
 from bench.procfs import pss_bytes
+from chaos.lab.linux_helpers import open_pidfd
 from node.base.limits import DRIVE_STATE_CHECK_S, GIB, KIB, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
@@ -123,7 +124,7 @@ class Load:
 def stop_and_wait(process: DriveProcess) -> None:
     if process.pid is None:
         return
-    exited = os.pidfd_open(process.pid)
+    exited = open_pidfd(process.pid)
     process.stop()
     select.select([exited], [], [], TIMEOUT_S)
     os.close(exited)

@@ -27,7 +27,8 @@ RESPONSE = b'HTTP/1.1 200 OK\r\nETag: "%b"\r\nContent-Length: %d\r\n\r\n'
 
 
 def serve_drive(channel: socket.socket, memory: memoryview) -> None:
-    data, log, journal = (os.open(n, os.O_RDWR | os.O_CREAT) for n in ("data", "log", "journal"))
+    data, log = (os.open(name, os.O_RDWR | os.O_CREAT) for name in ("data", "log"))
+    journal = os.open("journal", os.O_RDWR | os.O_CREAT | os.O_DSYNC)
     while batch := channel.recv(BUFFERS * CALL.size):
         calls = list(CALL.iter_unpack(batch))
         for is_write, at, offset, length in calls:
@@ -36,7 +37,7 @@ def serve_drive(channel: socket.socket, memory: memoryview) -> None:
             os.fdatasync(data)
             os.write(log, ROW)
             os.fdatasync(log)
-            os.pwritev(journal, [ROW], 0, os.RWF_DSYNC)
+            os.pwrite(journal, ROW, 0)
         channel.sendall(bytes(call[1] // BUFFER_BYTES for call in calls))
 
 

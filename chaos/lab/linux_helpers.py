@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 CLONE_NEWNET = 0x40000000
+_SYS_PIDFD_OPEN = 434  # on x86-64 and ARM64
 libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -75,6 +76,14 @@ def signal_pids(pids: list[int], sig: int) -> None:
             os.kill(pid, sig)
 
 
+def open_pidfd(pid: int) -> int:
+    """Like `os.pidfd_open`, which conda-forge's Python lacks."""
+    descriptor: int = libc.syscall(_SYS_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), f"pidfd_open {pid}")
+    return descriptor
+
+
 def has_exited(pid: int) -> bool:
     """Returns whether a process has exited and closed its files and sockets.
 
@@ -82,7 +91,7 @@ def has_exited(pid: int) -> bool:
     node's port is still listening.
     """
     try:
-        process = os.pidfd_open(pid)
+        process = open_pidfd(pid)
     except ProcessLookupError:
         return True
     try:
