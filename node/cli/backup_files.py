@@ -9,6 +9,7 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
+from node.base import file_lookup
 from node.base.config import text_files
 from node.base.errors import ConfigError
 from node.base.limits import MIB, MIN_PASSWORD_CHARACTERS
@@ -98,8 +99,8 @@ def write_backup_file(path: Path, data: bytes, cluster_id: str) -> None:
 
 def _is_replaceable(path: Path, cluster_id: str) -> bool:
     """After a disaster, a scheduled backup of the new, empty cluster must not replace that of the lost one."""
-    if not path.is_file():
-        return not path.exists()
+    if not file_lookup.is_file(path):
+        return not file_lookup.exists(path)
     with path.open("rb") as file:
         header = file.read(encryption.FILE_HEADER_BYTES)
     return not header or encryption.is_file_of_cluster(header, cluster_id)

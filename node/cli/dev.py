@@ -21,6 +21,7 @@ from typing import IO, Annotated
 import typer
 
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
+from node.base import file_lookup
 from node.base.config.drive_reserve import DriveReserve
 from node.base.config.file_modes import make_private
 from node.base.config.settings import InvalidConfig, load_settings, parse_setting_values
@@ -174,7 +175,7 @@ def resolve_credentials(directory: Path, environ: Mapping[str, str]) -> Credenti
         raise InvalidConfig(tuple(problems))
     path = directory / "credentials.json"
     kept: dict[str, str] = {}
-    if path.exists():
+    if file_lookup.exists(path):
         try:
             kept = dict(json.loads(path.read_text()))
         except ValueError:
@@ -312,7 +313,7 @@ def check_free_space(directory: Path, reserve: DriveReserve) -> str:
         f"the disk of {directory} is full: {disk.free // MIB} MiB are free, and drives keep {kept // MIB} MiB "
         "in reserve. Free some space, use another --dir, or set HOLDFAST_DRIVE_RESERVE=100MiB"
     )
-    if not any(directory.glob("node*/disk*/format.json")):
+    if not any(file_lookup.glob(directory, "node*/disk*/format.json")):
         raise ConfigError(text)
     return f"{text}. Until then the cluster accepts only reads and deletes"
 

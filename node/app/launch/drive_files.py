@@ -11,6 +11,7 @@ from pathlib import Path
 
 from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.secrets_file import CopyState, read_copies, repair_copy
+from node.base import file_lookup
 from node.storage_engine import folder_files
 
 
@@ -26,10 +27,12 @@ class DriveFiles:
         """Writes what is missing or damaged, durably. Returns the repaired copies of the secrets. Raises OSError."""
         with self._locks[folder]:
             joining = Path(folder, folder_files.JOIN_NAME)
-            if joining.exists() and Path(folder, folder_files.FORMAT_NAME).exists():
+            if file_lookup.exists(joining) and file_lookup.exists(
+                Path(folder, folder_files.FORMAT_NAME)
+            ):
                 joining.unlink()
             # The record comes first: without it, earlier releases take the secrets for a sign of MinIO's default.
-            if self.record and not Path(folder, self.record).exists():
+            if self.record and not file_lookup.exists(Path(folder, self.record)):
                 _write_record(Path(folder), self.record)
             if not self.secrets:
                 return []

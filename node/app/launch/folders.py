@@ -11,6 +11,7 @@ from pathlib import Path
 
 from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.secrets_file import SecretsCopy, read_copies
+from node.base import file_lookup
 from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
@@ -124,7 +125,9 @@ def create_missing_folders(folders: Sequence[Folder]) -> None:
     for folder in folders:
         path = Path(folder.path)
         try:
-            for missing in reversed([each for each in (path, *path.parents) if not each.exists()]):
+            for missing in reversed(
+                [each for each in (path, *path.parents) if not file_lookup.exists(each)]
+            ):
                 missing.mkdir(exist_ok=True)
                 folder_files.sync_directory(str(missing.parent))
         except OSError as error:
@@ -196,9 +199,9 @@ def _is_drive(path: Path) -> bool:
     """Returns whether Holdfast formatted the folder. A damaged drive counts, so that the node reports its remedy."""
     if folder_files.is_rebuild_interrupted(str(path)) or format_copy.find_replacement(str(path)):
         return True
-    if not (path / folder_files.FORMAT_NAME).is_file():
+    if not file_lookup.is_file(path / folder_files.FORMAT_NAME):
         return False
-    if (path / folder_files.CATALOG).is_dir():
+    if file_lookup.is_dir(path / folder_files.CATALOG):
         return True
     with (path / folder_files.FORMAT_NAME).open("rb") as file:
         try:
@@ -242,7 +245,7 @@ _ACCESS_REMEDY = (
 
 
 def _check_access(folder: Path) -> str:
-    if not folder.is_dir():
+    if not file_lookup.is_dir(folder):
         return f"{folder} is not a folder: name a new or empty folder"
     if os.statvfs(folder).f_flag & os.ST_RDONLY:
         return (

@@ -15,6 +15,7 @@ from urllib.parse import quote, unquote
 
 from node.app.launch.folder_threads import run_on_each_folder
 from node.app.launch.folders import Folder, read_drive_format
+from node.base import file_lookup
 from node.base.config.sources import get_os_environ
 from node.runtime.system.file_systems import describe_power_loss_risk, read_table
 
@@ -45,7 +46,7 @@ def remember_mounts(drives: Sequence[Folder], other_drives: Sequence[str] = ()) 
     def remember(point: str) -> None:
         record = Path(os.path.realpath(_record_path(point)))
         with contextlib.suppress(OSError):
-            if not any(map(record.is_relative_to, excluded)) and not record.exists():
+            if not any(map(record.is_relative_to, excluded)) and not file_lookup.exists(record):
                 record.parent.mkdir(parents=True, exist_ok=True)
                 record.touch()
 

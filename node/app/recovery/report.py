@@ -15,6 +15,7 @@ import msgspec
 
 from node.app.recovery.file_names import RENAMED
 from node.app.recovery.messages import BUCKETS, MANIFEST, Entry, Status, Summary
+from node.base import file_lookup
 from node.base.model import cold_storage
 from node.base.model.encryption import METHOD
 from node.base.model.object_lock_rules import ObjectLockState
@@ -105,7 +106,9 @@ class Report:
         for name, file in self._files.items():
             file.flush()
             os.fsync(file)
-            if (path := folder / name).exists() and not filecmp.cmp(path, file.name, shallow=False):
+            if file_lookup.exists(path := folder / name) and not filecmp.cmp(
+                path, file.name, shallow=False
+            ):
                 earlier = (path.with_stem(f"{path.stem}-{number}") for number in count(1))
-                path.rename(next(each for each in earlier if not each.exists()))
+                path.rename(next(each for each in earlier if not file_lookup.exists(each)))
             os.replace(file.name, path)

@@ -22,6 +22,7 @@ import msgspec
 
 from node.app.recovery.messages import OWN_FOLDER, Failure, Progress, Request, Summary
 from node.app.recovery.watch import WATCH_BYTES, read_watch
+from node.base import file_lookup
 from node.base.errors import ConfigError
 from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine import folder_files
@@ -92,7 +93,9 @@ def _lock_target(target: Path) -> Iterator[None]:
         try:
             target.mkdir(0o700, parents=True, exist_ok=True)
             (own := target / OWN_FOLDER).mkdir(0o700, exist_ok=True)
-            if own.is_symlink() or any(each.is_symlink() for each in own.iterdir()):
+            if file_lookup.is_symlink(own) or any(
+                file_lookup.is_symlink(each) for each in own.iterdir()
+            ):
                 raise ConfigError(f"{own} is or contains a symbolic link: choose another folder")
             fcntl.flock(stack.enter_context(open(own / "lock", "a")), fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base import file_lookup
 from node.base.config import text_files
 from node.base.config.options import Secret
 from node.base.errors import ConfigError
@@ -83,7 +84,7 @@ class Aliases:
         os.replace(file.name, self._file)
 
     def _read_entries(self) -> dict[str, Entry]:
-        if not self._file.exists():
+        if not file_lookup.exists(self._file):
             return {}
         return dict(read_json_object(self._file).get("aliases", {}))
 

@@ -16,6 +16,7 @@ from xml.etree.ElementTree import tostring
 import typer
 from defusedxml.ElementTree import fromstring
 
+from node.base import file_lookup
 from node.base.errors import ConfigError
 from node.base.limits import GIB, MIB
 from node.base.model.quantities import format_size
@@ -143,15 +144,15 @@ def _list_entries(
 def _walk(folder: Path, prefix: str) -> Iterator[tuple[Path, str]]:
     """Yields each file with its key. Links to files are followed, and links to folders are not."""
     for path in sorted(folder.iterdir()):
-        if path.is_file():
+        if file_lookup.is_file(path):
             yield path, prefix + path.name
-        elif path.is_dir() and not path.is_symlink():
+        elif file_lookup.is_dir(path) and not file_lookup.is_symlink(path):
             yield from _walk(path, f"{prefix}{path.name}/")
 
 
 def _upload(file: Path, target: Target, key: str) -> None:
     size = file.stat().st_size
-    if size > MAX_FILE_BYTES or not file.is_file():
+    if size > MAX_FILE_BYTES or not file_lookup.is_file(file):
         raise typer.BadParameter(
             f"{file} is not a regular file of up to {MAX_FILE_BYTES // GIB} GiB"
         )

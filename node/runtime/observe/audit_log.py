@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from node.base import file_lookup
 from node.base.errors import Unavailable
 from node.base.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES, MIB
 from node.runtime.interfaces import Clock
@@ -65,7 +66,9 @@ class AuditOutbox:
         self._written = 0  # bytes in the current segment
 
     def list_segments(self) -> list[Path]:
-        return sorted(path for path in self._folder.glob(f"*{_SUFFIX}") if path.stem.isdigit())
+        return sorted(
+            path for path in file_lookup.glob(self._folder, f"*{_SUFFIX}") if path.stem.isdigit()
+        )
 
     def append(self, data: bytes) -> None:
         """Appends and syncs `data`. Raises OSError on failure or if the outbox is full."""
@@ -102,7 +105,7 @@ class AuditOutbox:
 
 def _append_and_sync(path: Path, data: bytes) -> None:
     """Appends and syncs all of `data`, or leaves the file unchanged."""
-    is_new = not path.exists()
+    is_new = not file_lookup.exists(path)
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
     try:
         before = os.fstat(descriptor).st_size

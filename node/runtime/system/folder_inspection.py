@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from node.base import file_lookup
 from node.base.errors import ClientError
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_systems import describe_power_loss_risk, find_mount, group_by_disk
@@ -38,9 +39,9 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
         for other in drives:
             require_separate(path, other, real, Path(os.path.realpath(other)))
         for parent in real.parents:
-            if (parent / folder_files.FORMAT_NAME).is_file() and (
+            if file_lookup.is_file(parent / folder_files.FORMAT_NAME) and file_lookup.is_dir(
                 parent / folder_files.CATALOG
-            ).is_dir():
+            ):
                 raise ClientError(f"{path} is inside the drive {parent}: name a separate folder")
         space = os.statvfs(path)
         if space.f_flag & os.ST_RDONLY:

@@ -12,6 +12,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+from node.base import file_lookup
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.rocksdb import preview_recovery
 from node.storage_engine.catalog.watermarks import rolled_back_error
@@ -64,7 +65,9 @@ def _find_log_after_gap(folder: Path, synced: int) -> Path | None:
 
 def _list_numbers(folder: Path, pattern: str) -> list[int]:
     return [
-        int(found[1]) for file in folder.glob("*") if (found := re.fullmatch(pattern, file.name))
+        int(found[1])
+        for file in file_lookup.glob(folder, "*")
+        if (found := re.fullmatch(pattern, file.name))
     ]
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import rocksdict
 
+from node.base import file_lookup
 from node.base.limits import INLINE_SHARD_BYTES, KIB
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import SHARDS, rocksdb_options
@@ -30,7 +31,12 @@ def is_valid_row(row: bytes, value: bytes) -> bool:
 
 def list_catalog_files(catalog: Path) -> list[Path]:
     patterns = ("*.sst", "*.blob", "*.log", "MANIFEST-*", "CURRENT")
-    return sorted(file for each in patterns for file in catalog.glob(each) if file.is_file())
+    return sorted(
+        file
+        for each in patterns
+        for file in file_lookup.glob(catalog, each)
+        if file_lookup.is_file(file)
+    )
 
 
 class CatalogView:
@@ -43,7 +49,7 @@ class CatalogView:
 
     def has_all_tables(self, catalog: Path) -> bool:
         listed = {file["name"].lstrip("/") for file in self._database.live_files()}
-        return all(table.name in listed for table in catalog.glob("*.sst"))
+        return all(table.name in listed for table in file_lookup.glob(catalog, "*.sst"))
 
     def lacks(self, row: bytes) -> bool:
         """Returns whether the row is certainly absent."""
@@ -187,7 +193,7 @@ def _has_shards(table: Path) -> bool:
 
 def scan_blob_files(catalog: Path) -> Iterator[tuple[bytes, bytes]]:
     """Yields the intact shards in the blob files of a catalog of format 1, including deleted ones."""
-    for path in sorted(catalog.glob("*.blob")):
+    for path in sorted(file_lookup.glob(catalog, "*.blob")):
         with contextlib.suppress(OSError), path.open("rb") as file:
             file.seek(_BLOB_FILE_HEADER_BYTES)
             while len(head := file.read(_BLOB_HEAD.size)) == _BLOB_HEAD.size:

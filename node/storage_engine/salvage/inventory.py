@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from erasure.frame import DATA_ID_LENGTHS
+from node.base import file_lookup
 from node.base.limits import MIB
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -119,7 +120,7 @@ class Inventory:
     def _restore(self, file: Path, quarantined_as: str) -> int:
         """Returns the size of a file, or 0 if it is not in quarantine either."""
         try:
-            if not file.exists():
+            if not file_lookup.exists(file):
                 (self._drive / folder_files.QUARANTINE / quarantined_as).rename(file)
                 folder_files.sync_directory(str(file.parent))
             return file.stat().st_size
@@ -146,11 +147,13 @@ def find_unnamed_files(catalog: Catalog, drive: Path) -> Iterator[Path]:
     for number in catalog.segments.directory.list_numbers():
         if number not in catalog.segments.table:
             yield _segment_path(drive, number)
-    for folder in drive.glob(f"{folder_files.SHARDS}/??"):
-        for file in (f for size in DATA_ID_LENGTHS for f in folder.glob("[0-9a-f]" * 2 * size)):
+    for folder in file_lookup.glob(drive, f"{folder_files.SHARDS}/??"):
+        for file in (
+            f for size in DATA_ID_LENGTHS for f in file_lookup.glob(folder, "[0-9a-f]" * 2 * size)
+        ):
             if not catalog.is_file_referenced(bytes.fromhex(file.name)):
                 yield file
-    yield from drive.glob(f"{folder_files.QUARANTINE}/*")
+    yield from file_lookup.glob(drive, f"{folder_files.QUARANTINE}/*")
 
 
 def copy_unnamed_ranges(catalog: Catalog, drive: Path, target: Path) -> int:

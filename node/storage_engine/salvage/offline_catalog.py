@@ -10,6 +10,7 @@ from pathlib import Path
 
 import rocksdict
 
+from node.base import file_lookup
 from node.base.limits import KIB, MIB
 from node.storage_engine import folder_files
 from node.storage_engine.catalog import row_format
@@ -55,7 +56,7 @@ def open_offline_catalog(
 
 def _find_id_in_journal(slot: Path) -> bytes:
     """The id seeds the checksums of the journal's frames, but its row has a checksum of its own."""
-    for file in slot.glob(f"{folder_files.JOURNAL}/0*"):
+    for file in file_lookup.glob(slot, f"{folder_files.JOURNAL}/0*"):
         with contextlib.suppress(OSError):
             for value in _ID_IN_JOURNAL.findall(file.read_bytes()):
                 if is_valid_row(row_format.ROW_DRIVE, value):

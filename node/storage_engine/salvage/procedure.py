@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from node.base import file_lookup
 from node.base.limits import MIB
 from node.base.protocol.drive_ops import FinishRebuild
 from node.storage_engine import folder_files, format_copy
@@ -101,7 +102,7 @@ def salvage_drive(
             last_copy or folder_files.has_no_parity(folder_files.read_format(str(drive)), slot_id)
         )
         with _lock(drive):
-            if not slot.exists():
+            if not file_lookup.exists(slot):
                 if not empty:
                     raise SalvageError(f"{slot} is missing: restore it from a backup")
                 folder_files.create_slot_folder(str(drive), slot_id)
@@ -198,9 +199,9 @@ def has_parity(folder: Path, slot_id: bytes = b"") -> bool:
 
 def _identify(drive: Path) -> bytes:
     if format_copy.restore_format(str(drive)) and os.geteuid() == 0:
-        owner = next(drive.glob(f"*/{format_copy.NAME}")).stat()
+        owner = next(file_lookup.glob(drive, f"*/{format_copy.NAME}")).stat()
         os.chown(drive / folder_files.FORMAT_NAME, owner.st_uid, owner.st_gid)
-    if not (drive / folder_files.FORMAT_NAME).is_file():
+    if not file_lookup.is_file(drive / folder_files.FORMAT_NAME):
         raise SalvageError(
             f"{drive} has no {folder_files.FORMAT_NAME}: give the folder of a mounted drive"
         )
@@ -278,7 +279,7 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -
 def _check_space(drive: Path, needed_bytes: int) -> int:
     """Returns the free space beyond what is needed, which includes the ballast file's."""
     top = Path(folder_files.find_drive_path(str(drive)))
-    for file in (top / folder_files.CATALOG).glob(f"{ballast.NAME}*"):
+    for file in file_lookup.glob(top / folder_files.CATALOG, f"{ballast.NAME}*"):
         file.unlink()
     free_bytes = shutil.disk_usage(drive).free
     if free_bytes < needed_bytes + MIB:

@@ -11,6 +11,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from node.base import file_lookup
 from node.storage_engine import folder_files
 
 NEW_CATALOG = "new-catalog"
@@ -21,7 +22,11 @@ _ORIGINALS = (folder_files.CATALOG, folder_files.JOURNAL)
 
 
 def find_latest_folder(drive: Path) -> Path | None:
-    folders = [each for each in drive.glob(f"{folder_files.SALVAGED}/*") if each.name.isdecimal()]
+    folders = [
+        each
+        for each in file_lookup.glob(drive, f"{folder_files.SALVAGED}/*")
+        if each.name.isdecimal()
+    ]
     return max(folders, key=lambda each: int(each.name), default=None)
 
 
@@ -29,7 +34,7 @@ def find_latest_journal(drive: Path) -> Path | None:
     """Returns the folder of the last salvage that set a journal aside."""
     folders = {
         file.parents[1]
-        for file in drive.glob(f"{folder_files.SALVAGED}/*/{folder_files.JOURNAL}/0*")
+        for file in file_lookup.glob(drive, f"{folder_files.SALVAGED}/*/{folder_files.JOURNAL}/0*")
     }
     numbered = (each for each in folders if each.name.isdecimal())
     return max(numbered, key=lambda each: int(each.name), default=None)
@@ -38,9 +43,9 @@ def find_latest_journal(drive: Path) -> Path | None:
 def find_interrupted_switch(drive: Path) -> Path | None:
     """Returns the folder of a switch that has begun. One that has not is undone, as the drive may have changed."""
     folder = find_latest_folder(drive)
-    if folder is None or not (folder / NEW_CATALOG).exists():
+    if folder is None or not file_lookup.exists(folder / NEW_CATALOG):
         return None
-    if any((folder / name).exists() for name in _ORIGINALS):
+    if any(file_lookup.exists(folder / name) for name in _ORIGINALS):
         return folder
     _move(folder, folder.with_name(_UNFINISHED))
     return None
@@ -63,7 +68,7 @@ def remove_work_folder(drive: Path) -> None:
 def seal_work_folder(drive: Path, work: Path) -> Path:
     """Makes the folder durable and gives it to the drive's owner. Returns its new path."""
     owner = Path(folder_files.find_drive_path(str(drive)), folder_files.FORMAT_NAME).stat()
-    for path in (*work.rglob("*"), work, work.parent):
+    for path in (*file_lookup.walk(work), work, work.parent):
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
         try:
             if os.geteuid() == 0 and os.fstat(descriptor).st_uid != owner.st_uid:
@@ -84,7 +89,7 @@ def switch_to_new_catalog(drive: Path, folder: Path) -> None:
             # A node that was started after an interruption may have created the entry again.
             is_taken = os.path.lexists(folder / name)
             _move(drive / name, Path(tempfile.mkdtemp(dir=folder) if is_taken else folder, name))
-    if (folder / UNNAMED_LIST).exists():
+    if file_lookup.exists(folder / UNNAMED_LIST):
         (folder / folder_files.CATALOG).mkdir(exist_ok=True)  # shows that the switch has begun
         folder_files.sync_directory(str(folder))
         _move_unnamed_files(drive, folder)
@@ -96,7 +101,7 @@ def _move_unnamed_files(drive: Path, folder: Path) -> None:
     with (folder / UNNAMED_LIST).open("rb") as lines:
         for line in lines:
             name = os.fsdecode(line.removesuffix(b"\n"))
-            if (drive / name).exists():
+            if file_lookup.exists(drive / name):
                 (drive / name).rename(folder / UNNAMED / name.replace("/", "-"))
                 sources.add((drive / name).parent)
     for changed in (folder / UNNAMED, *sources):
