@@ -166,7 +166,11 @@ def _defined(module: ast.Module) -> Iterator[str]:
                 | ast.ClassDef(name=name)
             ):
                 yield name
-            case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
+            case (
+                ast.Assign(targets=[ast.Name(id=name)])
+                | ast.AnnAssign(target=ast.Name(id=name))
+                | ast.TypeAlias(name=ast.Name(id=name))
+            ):
                 yield name
 
 

@@ -22,7 +22,7 @@ def run_setup(
     for name in ("scripts/setup.sh", "pyproject.toml", "constraints.txt", ".python-version"):
         shutil.copy(ROOT / name, folder / name)
     (folder / ".venv/bin").mkdir(parents=True)
-    for name, text in (("pip", pip), ("python", f"echo {version}")):
+    for name, text in (("pip", pip), ("python", f'[ "$1" != -c ] || echo {version}')):
         (folder / ".venv/bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (folder / ".venv/bin" / name).chmod(0o755)
     return subprocess.run(
