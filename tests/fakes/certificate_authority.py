@@ -18,6 +18,7 @@ from cryptography.x509.oid import NameOID
 from node.base.config.tls import TlsFiles
 
 DAY = datetime.timedelta(days=1)
+SIGNING = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
 
 class CertAuthority:
@@ -80,6 +81,12 @@ class CertAuthority:
             .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
             .add_extension(x509.SubjectAlternativeName([owner]), critical=False)
         )
+        # Python's default context, which the tests' clients use, demands these extensions.
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        own = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+        builder = builder.add_extension(issuer, critical=False).add_extension(own, critical=False)
+        if authority:
+            builder = builder.add_extension(SIGNING, critical=True)
         if uses:
             builder = builder.add_extension(x509.ExtendedKeyUsage(uses), critical=False)
         return builder.sign(self._key, hashes.SHA256())
