@@ -43,7 +43,8 @@ micromamba remove --yes --quiet --force --prefix "$home/python" \
   _openmp_mutex ca-certificates "ld_impl_linux-$(uname -m | sed s/x86_//)" libgomp libpython ncurses pip readline tk
 .venv/bin/python scripts/credit_python.py "$home/python" "$home/share"
 rm -rf "$home"/python/{conda-meta,etc,include,man,share/{doc,man,python_compiler_compat}} "$home"/python/lib/{*.a,cmake,pkgconfig} \
-  "$home"/python/lib/python3.*/{config-*,ensurepip,idlelib,tkinter,turtledemo}
+  "$home"/python/lib/python3.*/{config-*,curses,ensurepip,idlelib,tkinter,turtledemo} \
+  "$home"/python/lib/python3.*/lib-dynload/{_curses*,_tkinter*,readline*}
 find "$home/python/bin" -mindepth 1 ! -path "$python" -delete
 strip "$python"
 ln -sf /etc/ssl/certs/ca-certificates.crt "$home/python/ssl/cert.pem"
