@@ -19,6 +19,14 @@ OLDEST_PEER = "148acab1"  # 0.3.0, the oldest release that runs beside this vers
 RELEASE_0_2 = "4c66aa2b"
 BUILDS_OF_0_1 = ("76d3550", "ebd8a24")
 LEVELS = {"76d3550": "2", "ebd8a24": "3", RELEASE_0_2: "6"}  # the feature levels of those releases
+# The builds of 0.1 call a function that conda-forge's Python lacks.
+_ADD_MEMFD_CREATE = """
+import ctypes, os
+
+if not hasattr(os, "memfd_create"):
+    os.MFD_CLOEXEC = 1
+    os.memfd_create = lambda name, flags=1: ctypes.CDLL(None).memfd_create(name.encode(), flags)
+"""
 
 
 def unpack_release(commit: str) -> Path:
@@ -49,6 +57,9 @@ def _extract(folder: Path, commit: str) -> Path:
         pytest.skip("this is not a git clone, so it has no released commits")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder)
+    if commit in BUILDS_OF_0_1:
+        with (folder / "node/__init__.py").open("a") as package:
+            package.write(_ADD_MEMFD_CREATE)
     # Otherwise the release would report the installed version as its own.
     version = tomllib.loads((folder / "pyproject.toml").read_text())["project"]["version"]
     metadata = folder / f"holdfast-{version}.dist-info/METADATA"

@@ -47,6 +47,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
         return shutil.ignore_patterns(*patterns)(parent, names)
 
     shutil.copytree(ROOT, folder, symlinks=True, ignore=ignore)
+    shutil.copy(ROOT / ".python-version", folder)
     (folder / ".venv").symlink_to(sys.prefix)
     return folder
 

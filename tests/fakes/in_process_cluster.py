@@ -56,6 +56,7 @@ from node.runtime.network.http_client import HttpResponse
 from node.runtime.observe.failure_prediction import AvoidanceLevel
 from node.runtime.observe.metrics import Metrics
 from node.runtime.system.arena import Arena
+from node.runtime.system.shielding import shield
 from node.services.events.event_feed import EventFeed, EventFilter
 from node.services.events.event_listeners import EventListeners
 from node.services.identity.directory_encryption import KeyEncryptionKeys
@@ -356,7 +357,7 @@ class FakeUpload(_Pipe):
 
     async def finish(self) -> bytes:
         await self._put(None)
-        return await self.bounded(asyncio.shield(self.reply), 10.0)
+        return await self.bounded(shield(self.reply), 10.0)
 
     def abort(self) -> None:
         if self.passes("upload abort"):
@@ -786,7 +787,7 @@ class InProcessCluster:
 
         task = self.spawn(node.process, run())
         try:
-            return await asyncio.shield(task)
+            return await shield(task)
         except asyncio.CancelledError:
             if task.cancelled():
                 raise NodePoweredOff(node.name) from None

@@ -11,6 +11,7 @@ from node.base.errors import HoldfastError, Shed, TargetFailed
 from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
 from node.cluster.rpc.link import LinkState, NodeCredentials, PeerLink
 from node.cluster.rpc.methods import Lane, RpcMethod
+from node.runtime.system.shielding import shield
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.unit.runtime.guard.guard_harness import NoJitterRng
 
@@ -30,7 +31,7 @@ class FakeStream:
         self.sent.append(message)
 
     async def receive(self) -> bytes | None:
-        await asyncio.shield(self.broken)
+        await shield(self.broken)
         raise TargetFailed("broken")
 
     async def half_close(self) -> None:
