@@ -6,13 +6,17 @@ set -euo pipefail
 folder="$(realpath -m "${1:?usage: install-python.sh FOLDER [PATH]}")"
 version="$(cat "$(dirname "$0")/../.python-version")"
 
-command -v micromamba >/dev/null || {
-  echo "install-python: micromamba is missing; see https://mamba.readthedocs.io for its installation" >&2
+fail() { # REASON
+  echo "install-python: $1" >&2
   exit 1
 }
+
+command -v micromamba >/dev/null || fail "micromamba is missing; see https://mamba.readthedocs.io for its installation"
+[ ! -e "$folder" ] || fail "$folder exists: name a new folder"
 # Copies, because hard links into micromamba's cache would carry a later change of these files back there.
 timeout 900 micromamba create --yes --quiet --always-copy --prefix "$folder" --relocate-prefix "${2:-$folder}" \
-  --override-channels -c conda-forge "python=$version" "python_abi=$version=*_cp${version/./}"
+  --override-channels -c conda-forge "python=$version" "python_abi=$version=*_cp${version/./}" ||
+  fail "micromamba could not install Python $version from conda-forge into $folder"
 
 # Its OpenSSL has a list of authorities of its own, which would lack those that the machine's owner has added.
 for bundle in /etc/ssl/certs/ca-certificates.crt /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem; do
