@@ -39,6 +39,24 @@ def show(command, *words):
 
 show(root)
 """
+CALL_PEERS_AND_START_PROGRAMS = """
+import asyncio
+from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
+from node.runtime.network.event_loop import run_event_loop
+
+async def main():
+    server = GrpcServer(None, lambda heartbeat: heartbeat)
+    address = f"127.0.0.1:{await server.start('127.0.0.1', 0)}"
+    for turn in range(150):
+        calls = asyncio.gather(*(GrpcTransport().probe(address, b"x") for _ in range(8)))
+        for _ in range(turn % 6):  # varies how far the calls have come
+            await asyncio.sleep(0)
+        await (await asyncio.create_subprocess_exec("true")).wait()
+        assert await calls == [b"x"] * 8
+    await server.stop()
+
+run_event_loop(main())
+"""
 
 
 def read_lower_bounds() -> dict[str, str]:
@@ -112,6 +130,11 @@ def test_every_command_prints_its_help(python: Path) -> None:
     with Servers() as servers:
         printed = servers.run([python, "-c", PRINT_ALL_HELP]).stdout
     assert "Usage: holdfast serve" in printed and "Usage: holdfast bucket create" in printed
+
+
+def test_starting_a_program_does_not_disturb_calls_to_peers(python: Path) -> None:
+    with Servers() as servers:
+        servers.run([python, "-c", CALL_PEERS_AND_START_PROGRAMS])
 
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME", "SHA256"])
