@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import gc
 from dataclasses import replace
 from functools import partial
@@ -18,6 +19,8 @@ from node.base.errors import ConfigError, Unavailable
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 from node.runtime.system.shutdown import exit_process
+
+_STDERR = 2  # the descriptor, because the node replaces sys.stderr with a queue
 
 
 def serve(
@@ -147,7 +150,7 @@ def serve_like_minio(
     ] = None,
     certs_dir: Annotated[
         str | None,
-        typer.Option("--certs-dir", "-S", help="Folder with public.crt and private.key."),
+        typer.Option("--certs-dir", "-S", help="Folder with public.crt, private.key and CAs/."),
     ] = None,
     quiet: Annotated[bool, typer.Option("--quiet", help="Log only warnings and errors.")] = False,
     json: Annotated[bool, typer.Option("--json", help="Log JSON, even on a terminal.")] = False,
@@ -210,4 +213,5 @@ def _run_node(resolved: ResolvedSettings) -> None:
     from node.app.announce import announce
 
     settings = launch.settings
+    faulthandler.enable(_STDERR)  # a crash in a C library would otherwise leave nothing in the log
     process.serve(settings, process.start_fork_server(settings), partial(announce, launch), launch)

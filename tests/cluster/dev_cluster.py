@@ -172,11 +172,13 @@ class DevCluster:
         return request("GET", f"{self.s3_url(node)}/metrics", ca=self.ca).body.decode()
 
     def wait_ready(self, *nodes: int, what: str = "ready/write") -> None:
-        def ready(node: int) -> bool:
-            assert self.processes[node].poll() is None, f"node {node} exited"
-            return self.ready(node, what)
+        def are_ready() -> bool:
+            for node in nodes:  # all of them, because the first may be waiting for one that exited
+                code = self.processes[node].poll()
+                assert code is None, f"node {node} exited with {code}\n{self.log(node)[-3000:]}"
+            return all(self.ready(node, what) for node in nodes)
 
-        self.until(lambda: all(map(ready, nodes)), f"/health/{what} of nodes {nodes}")
+        self.until(are_ready, f"/health/{what} of nodes {nodes}")
 
     def wait_redundant(self) -> None:
         """Waits until any node may fail. A new node accepts writes some seconds before its lock server counts."""

@@ -6,6 +6,7 @@ import json
 import os
 import pty
 import re
+import resource
 import signal
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from botocore.exceptions import ClientError
 
 from node.base.errors import ConfigError
 from node.cli.client import load_client_config
-from tests.servers.holdfast import PROGRAM
+from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
 
 
@@ -141,3 +142,12 @@ def test_commands_find_generated_credentials_only_for_their_running_node(servers
     process.kill()
     process.wait(60)
     assert_not_found("no node is running", {})
+
+
+@pytest.mark.light
+def test_a_crash_in_a_library_leaves_a_traceback(servers):
+    node = Holdfast(servers, drives=1)
+    resource.prlimit(node.process.pid, resource.RLIMIT_CORE, (0, 0))
+    node.process.send_signal(signal.SIGSEGV)
+    assert node.process.wait(60) == -signal.SIGSEGV
+    assert "Fatal Python error" in node.log() and "run_event_loop" in node.log()
