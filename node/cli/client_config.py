@@ -29,6 +29,7 @@ SETTING_PARSERS: dict[str, Callable[[str], Any]] = {
     "root_password": parsers.parse_password,
     "region": parsers.parse_region,
     "tls_ca": parsers.parse_pem_path,
+    "trusted_cas": parsers.parse_pem_path,
     "url_file": parsers.parse_path,
     "s3_url": parsers.parse_endpoint,
 }
@@ -48,6 +49,7 @@ class ClientConfig:
     password: Secret
     region: str
     ca: str = ""  # PEM file of CAs to trust in addition to the system's
+    trusted_cas: str = ""  # HOLDFAST_TRUSTED_CAS, likewise
     verify_tls: bool = True
     timeout_s: float | None = None  # replaces TIMEOUT_S, and turns off the retries of reads
     local: NodeDescription | None = None  # of the node on this machine, if the command addresses it
@@ -93,6 +95,7 @@ def load_client_config(
         password=Secret(credentials[1]),
         region=values.get("region") or (local and local.region) or _DEFAULT_REGION,
         ca=values.get("tls_ca", ""),
+        trusted_cas=values.get("trusted_cas", ""),
         local=local,
         s3_url=values.get("s3_url") or _get_selected_public_url(s3, local),
     )

@@ -7,8 +7,9 @@ import ssl
 from functools import cache
 from urllib.parse import urlsplit
 
+from node.base.config.authorities import read_authorities
 from node.cli.client_config import ClientConfig
-from node.runtime.network.verification import create_verifying_context
+from node.runtime.network.verification import create_verifying_context, trust_authorities
 
 # Of OpenSSL
 _NO_CHECK_TIME = 0x200000
@@ -24,12 +25,13 @@ def choose_tls_context(config: ClientConfig, endpoint: str) -> ssl.SSLContext:
         return trust_exactly(local.certificates)
     # The other nodes of the local node's cluster have the same CA.
     shared = local.ca_file if local and os.access(local.ca_file, os.R_OK) else ""
-    return load_tls_context(config.ca or shared)
+    return load_tls_context(config.ca or shared, config.trusted_cas)
 
 
 @cache
-def load_tls_context(ca: str) -> ssl.SSLContext:
+def load_tls_context(ca: str, trusted_cas: str = "") -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
+    trust_authorities(read_authorities(trusted_cas).certificates)
     context = create_verifying_context()
     if ca:
         from node.runtime.network.tls import read_pem, temporary_pem_file  # loads asyncio
@@ -66,6 +68,6 @@ def describe_certificate_error(endpoint: str, error: ssl.SSLCertVerificationErro
     if error.verify_code == _NOT_YET_VALID:
         return f"{subject} is not valid yet. Check this machine's clock"
     return (
-        f"{subject} is not trusted ({error.verify_message}). Set HOLDFAST_TLS_CA to a file with the "
+        f"{subject} is not trusted ({error.verify_message}). Set HOLDFAST_TRUSTED_CAS to a file with the "
         "certificate of the CA that signed it, or with the certificate itself if it is self-signed"
     )

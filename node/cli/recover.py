@@ -14,6 +14,7 @@ import msgspec
 import typer
 
 from node.app.recovery.messages import MANIFEST, OWN_FOLDER, Entry, Request, Status, Summary
+from node.base.config.authorities import read_authorities
 from node.base.config.parsers import parse_vault_url
 from node.base.config.sources import get_os_environ, resolve_settings
 from node.base.errors import ConfigError
@@ -146,6 +147,7 @@ def _add_secrets(request: Request, config: str | None) -> Request:
         secrets=tuple(filter(None, texts)),
         vault=vault,
         vault_token_file=values["vault_token_file"].text or "",
+        authorities=read_authorities(values["trusted_cas"].text).certificates if vault else (),
     )
 
 

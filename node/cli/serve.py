@@ -211,7 +211,9 @@ def _run_node(resolved: ResolvedSettings) -> None:
         raise
     from node.app import process
     from node.app.announce import announce
+    from node.runtime.network.verification import trust_authorities
 
     settings = launch.settings
+    trust_authorities(settings.authorities)  # before the fork, so that the workers have them
     faulthandler.enable(_STDERR)  # a crash in a C library would otherwise leave nothing in the log
     process.serve(settings, process.start_fork_server(settings), partial(announce, launch), launch)

@@ -198,7 +198,7 @@ def test_another_users_node_cannot_point_at_this_users_credentials(tmp_path):
 @pytest.mark.parametrize(
     ("options", "has_ca", "remedy"),
     [
-        ({}, False, "not trusted.*HOLDFAST_TLS_CA"),
+        ({}, False, "not trusted.*HOLDFAST_TRUSTED_CAS"),
         ({"address": "nas.test"}, True, "not valid for the name 127.0.0.1.*HOLDFAST_ENDPOINT"),
         ({"lasts": datetime.timedelta(seconds=-1)}, True, "expired.*HOLDFAST_TLS_CERTIFICATE"),
     ],
@@ -210,6 +210,16 @@ def test_a_certificate_error_names_its_remedy(tmp_path, options, has_ca, remedy)
         pytest.raises(RequestFailed, match=remedy),
     ):
         fetch(port, HOLDFAST_TLS_CA=str(authority.ca) if has_ca else "")
+
+
+@pytest.mark.parametrize("variable", ["HOLDFAST_TRUSTED_CAS", "HOLDFAST_TLS_CA"])
+def test_commands_and_mc_trust_a_private_ca(tmp_path, variable):
+    authority = CertAuthority(tmp_path)
+    settings = {variable: str(authority.ca)}
+    with serve_https(authority.files()) as port:
+        assert fetch(port, **settings) == {}
+        aliases = Aliases(str(tmp_path), settings, verify_tls=True)
+        assert aliases.connect({"url": f"https://127.0.0.1:{port}"}).request("GET", "/")
 
 
 def test_mc_verifies_the_certificate_of_another_server(tmp_path):

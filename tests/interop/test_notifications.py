@@ -140,7 +140,7 @@ def test_https_targets_use_the_trust_store_of_the_node(
     if variable:
         assert not error and len(inbox.posts) == 1
     else:
-        assert "SSL_CERT_FILE" in error and not inbox.posts
+        assert "HOLDFAST_TRUSTED_CAS" in error and not inbox.posts
 
 
 async def test_a_delivery_to_a_hung_server_ends() -> None:

@@ -27,7 +27,7 @@ class Store(Holdfast):
         self._root_settings = {
             "HOLDFAST_ROOT_USER": self.root[0],
             "HOLDFAST_ROOT_PASSWORD": self.root[1],
-            "SSL_CERT_FILE": self.ca,
+            "HOLDFAST_TRUSTED_CAS": self.ca,
         }
         tls = {"HOLDFAST_TLS_CERTIFICATE": servers.tls.crt, "HOLDFAST_TLS_KEY": servers.tls.key}
         super().__init__(servers, name, HOLDFAST_WORKERS="2", **tls, **self._root_settings, **env)

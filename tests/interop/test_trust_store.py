@@ -8,6 +8,7 @@ import pytest
 
 from node.base.errors import Unavailable
 from node.runtime.network import http_client
+from node.runtime.network.verification import client_tls_context
 from tests.servers.certificates import Certificates
 from tests.servers.vault import Vault
 
@@ -44,10 +45,10 @@ def trust(monkeypatch):
         paths = ssl.get_default_verify_paths()._replace(openssl_cafile=system)
         monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: paths)
         monkeypatch.setenv("SSL_CERT_FILE", variable)
-        http_client.client_tls_context.cache_clear()
+        client_tls_context.cache_clear()
 
     yield configure
-    http_client.client_tls_context.cache_clear()
+    client_tls_context.cache_clear()
 
 
 @pytest.mark.parametrize("send", [discovery, webhook, remote_s3_and_vault])

@@ -16,7 +16,8 @@ from node.base.limits import (
     TRANSIT_KEY_LIFETIME_S,
     VAULT_TOKEN_CHECK_INTERVAL_S,
 )
-from node.runtime.network.http_client import HttpClient, client_tls_context
+from node.runtime.network.http_client import HttpClient
+from node.runtime.network.verification import client_tls_context
 from node.runtime.observe.metrics import Metrics
 from node.runtime.system.system_resources import CpuThreadPool, SystemClock, SystemRng
 from node.services.identity.kms.client import VaultTransitClient

@@ -36,7 +36,7 @@ class Vault:
         self.settings = {
             "HOLDFAST_VAULT": f"{self.url}/v1/transit",
             "HOLDFAST_VAULT_TOKEN_FILE": str(self.token_file),
-            "SSL_CERT_FILE": self.ca,
+            "HOLDFAST_TRUSTED_CAS": self.ca,
         }
         if with_standby:
             self.standby, _ = _start(servers, storage)

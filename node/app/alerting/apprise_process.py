@@ -5,6 +5,7 @@ Apprise's own messages may quote any part of a URL, so a reason is built only fr
 
 from __future__ import annotations
 
+import base64
 import json
 import logging
 import os
@@ -20,8 +21,11 @@ from typing import Any
 import apprise
 
 from node.app.alerting.redirects import RedirectRefused, restrict_redirects
-from node.runtime.network.http_client import add_system_authorities
-from node.runtime.network.verification import tolerate_missing_extensions
+from node.runtime.network.verification import (
+    add_authorities,
+    tolerate_missing_extensions,
+    trust_authorities,
+)
 
 _X509_NAME_MISMATCH = (62, 64)  # OpenSSL's codes for a host name and for an IP address
 
@@ -53,7 +57,7 @@ def _describe_error(error: BaseException) -> str:
         case ssl.SSLCertVerificationError(verify_code=code) if code in _X509_NAME_MISMATCH:
             return "the server's certificate is for another host name"  # OpenSSL's text quotes it
         case ssl.SSLCertVerificationError(verify_message=reason):
-            return f"the server's certificate is not trusted ({reason}; for a private CA, set SSL_CERT_FILE)"
+            return f"the server's certificate is not trusted ({reason}; for a private CA, set HOLDFAST_TRUSTED_CAS)"
         case ssl.SSLError():
             return "the TLS handshake failed"
         case socket.gaierror():
@@ -71,7 +75,7 @@ def _use_trust_store_of_node() -> None:
     def with_authorities(wrap: Callable[..., object]) -> Callable[..., object]:
         def load_and_wrap(context: ssl.SSLContext, *arguments: object, **options: object) -> object:
             context.load_default_certs()
-            add_system_authorities(context)
+            add_authorities(context)
             tolerate_missing_extensions(context)
             return wrap(context, *arguments, **options)
 
@@ -103,6 +107,7 @@ if __name__ == "__main__":
     request = json.load(sys.stdin.buffer)
     signal.alarm(request["lifetime_s"])  # ends this process even if the node is killed
     output, sys.stdout = sys.stdout, sys.stderr
+    trust_authorities(map(base64.b64decode, request["authorities"]))
     _use_trust_store_of_node()
     output.write(_send(request["url"], request["message"]))
     output.flush()

@@ -12,6 +12,7 @@ import msgspec
 
 from node.app.alerting.messages import Message
 from node.base.config.options import Secret
+from node.runtime.network.verification import get_trusted_authorities
 
 SEND_TIMEOUT_S = 40.0
 
@@ -25,7 +26,12 @@ async def send_message(
     url: Secret, message: Message | None, timeout_s: float = SEND_TIMEOUT_S
 ) -> str:
     """Returns why the delivery failed, or "". Without a message, it only validates the URL."""
-    request = {"url": url.value, "message": message, "lifetime_s": math.ceil(timeout_s) + 5}
+    request = {
+        "url": url.value,
+        "message": message,
+        "authorities": get_trusted_authorities(),
+        "lifetime_s": math.ceil(timeout_s) + 5,
+    }
     try:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "node.app.alerting.apprise_process"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Sequence
 
@@ -10,10 +11,13 @@ from node.app.alerting import delivery
 from node.app.alerting.ledger import Ledger
 from node.app.alerting.ledger_files import LedgerFiles
 from node.app.alerting.messages import build_message
+from node.base.config.authorities import read_authorities
 from node.base.config.options import Secret
 from node.base.config.settings import parse_setting_values
 from node.base.config.sources import ResolvedSettings
+from node.base.errors import ConfigError
 from node.base.escaping import escape_line
+from node.runtime.network.verification import trust_authorities
 from node.runtime.observe.alerts import build_not_serving_alert
 from node.runtime.system.file_threads import FileThreads
 
@@ -23,6 +27,8 @@ def report_refused_launch(resolved: ResolvedSettings, reason: str) -> list[str]:
     parsed = parse_setting_values(resolved, [])
     if not parsed["alert_urls"] or not parsed["volumes"]:
         return []
+    with contextlib.suppress(ConfigError):  # a target may not need them
+        trust_authorities(read_authorities(parsed["trusted_cas"]).certificates)
     node = parsed["node"] or parsed["volumes"][0].node
     drives = [volume.path for volume in parsed["volumes"] if volume.node == node]
     return asyncio.run(report_failed_start(parsed["alert_urls"], node, drives, reason))

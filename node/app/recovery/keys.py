@@ -26,6 +26,7 @@ from node.base.limits import DRIVE_MESSAGE_BYTES
 from node.base.model.encryption import CONTEXT, KEY_ID, KEY_MD5, VAULT_PREFIX, WRAPPED
 from node.base.protocol.record import Record
 from node.runtime.network.http_client import HttpClient
+from node.runtime.network.verification import trust_authorities
 from node.runtime.observe.metrics.identity import VaultMetrics
 from node.runtime.system.file_threads import FileThreads
 from node.runtime.system.system_resources import SystemClock, SystemRng
@@ -152,6 +153,7 @@ class KeyFinder:
 
     @cached_property
     def _vault(self) -> tuple[asyncio.Runner, VaultKeyRing]:
+        trust_authorities(self._request.authorities)
         runner, http, clock = (
             self._stack.enter_context(asyncio.Runner()),
             HttpClient(),

@@ -24,6 +24,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     customer_keys: tuple[bytes, ...] = ()
     vault: str = ""
     vault_token_file: str = ""
+    authorities: tuple[bytes, ...] = ()  # private CAs, for Vault
     skipped: tuple[str, ...] = ()  # files and folders that have hung
 
 

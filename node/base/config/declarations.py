@@ -164,6 +164,12 @@ class DeclaredSettings:
         on_every_node=True,
         help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes",
     )
+    trusted_cas: str | None = setting(
+        parsers.parse_pem_path,
+        Scope.LOCAL,
+        on_every_node=True,
+        help="file or folder with private CAs that all connections to other systems trust, beside the system's",
+    )
     # Local, because it applies only at bootstrap. Afterwards, the layout has the code.
     parity: int | None = setting(
         parsers.parse_parity,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import socket
@@ -9,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.base.config.authorities import list_certificate_files, read_authorities
 from node.base.config.minio_variables import Translation, is_off
 from node.base.config.options import ALL_ADDRESSES, Address, parse_http_listen_address
 from node.base.config.volumes import POOL_MARK, Volume, format_host_port, parse_volumes
@@ -82,7 +84,7 @@ def _read_address(
 
 
 def _find_certificate(certs_dir: str | None, result: Translation) -> None:
-    """Enables TLS if MinIO would: if its certificate folder has public.crt or private.key."""
+    """Enables TLS if MinIO would: if its certificate folder has public.crt or private.key. Trusts its CAs."""
     folder = Path(certs_dir or os.path.expanduser("~/.minio/certs"))
     files = {"tls_certificate": folder / "public.crt", "tls_key": folder / "private.key"}
     try:
@@ -96,6 +98,21 @@ def _find_certificate(certs_dir: str | None, result: Translation) -> None:
         return
     if any(file.name in names for file in files.values()):
         result.values |= {name: (str(file), f"folder {folder}") for name, file in files.items()}
+    if "CAs" in names:
+        _find_authorities(folder / "CAs", result)
+
+
+def _find_authorities(folder: Path, result: Translation) -> None:
+    """MinIO creates this folder empty, and starts whatever it contains."""
+    with contextlib.suppress(OSError):  # reported below
+        if not list_certificate_files(folder):
+            return
+    try:
+        read_authorities(str(folder))
+    except ConfigError:
+        result.warnings.append(f"{folder} is ignored, because it has no readable certificate")
+    else:
+        result.values["trusted_cas"] = (str(folder), f"folder {folder}")
 
 
 def _translate_cluster(

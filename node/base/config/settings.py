@@ -14,6 +14,7 @@ from typing import Any, cast
 from erasure.errors import ErasureError
 from erasure.geometry import group_drives
 from erasure.sites import default_pool_parity, interleave_sites
+from node.base.config.authorities import Authorities, read_authorities
 from node.base.config.console_url import get_base_path
 from node.base.config.data_ports import DataPorts, describe_data_port_problems
 from node.base.config.declarations import BY_NAME, OPTIONS, DeclaredSettings
@@ -76,6 +77,7 @@ class Settings(DeclaredSettings):
     replication_targets_file: str | None = None  # read again for renewed credentials
     workers_on_demand: bool = False  # they run only under load
     tls: TlsFiles | None = None
+    authorities: tuple[bytes, ...] = field(default=(), repr=False)  # of `trusted_cas`, in DER form
     warnings: tuple[str, ...] = ()
     shown: tuple[tuple[str, str, str], ...] = ()  # (variable, masked value, origin) of each option
 
@@ -164,6 +166,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     for domain in parsed["domain"] or ():
         _check_domains_do_not_overlap(domain, parsed["website_domain"], problems)
     tls = _parse_tls_files(parsed, problems)
+    authorities = _read_trusted_cas(parsed, problems)
     _reject_placeholder_secrets(parsed, problems)
     if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
         problems.append(
@@ -198,7 +201,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         replication_targets_file=resolved.values["replication_targets"].path,
         workers_on_demand=resolved.values["workers"].text is None,
         tls=tls,
-        warnings=(*resolved.warnings, *memory_warnings, *event_warnings),
+        authorities=authorities.certificates,
+        warnings=(*resolved.warnings, *memory_warnings, *event_warnings, *authorities.warnings),
         shown=tuple(
             (v.option.env_variable, v.display_value, v.origin if v.text else "not set")
             for v in resolved.values.values()
@@ -374,6 +378,14 @@ def _parse_tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | 
             "HOLDFAST_TLS_CERTIFICATE and HOLDFAST_TLS_KEY must be set together: set both or neither"
         )
     return None
+
+
+def _read_trusted_cas(parsed: dict[str, Any], problems: list[str]) -> Authorities:
+    try:
+        return read_authorities(parsed["trusted_cas"])
+    except ConfigError as error:
+        problems.append(str(error))
+        return Authorities()
 
 
 def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> None:

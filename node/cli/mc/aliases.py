@@ -67,6 +67,7 @@ class Aliases:
             password=Secret(entry.get("secretKey", "")),
             region="us-east-1",
             ca=self._environ.get("HOLDFAST_TLS_CA", ""),
+            trusted_cas=self._environ.get("HOLDFAST_TRUSTED_CAS", ""),
             verify_tls=self._verify_tls,
         )
         return follow_local_node(config)

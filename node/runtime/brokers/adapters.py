@@ -9,7 +9,6 @@ from node.base.config.broker_requirements import describe_missing_requirement
 from node.base.config.brokers import BrokerConfig
 from node.runtime.brokers.connection import BrokerConnection, BrokerError
 from node.runtime.interfaces import CpuExecutor
-from node.runtime.network.http_client import create_client_tls_context
 from node.runtime.network.verification import create_verifying_context
 
 
@@ -33,10 +32,7 @@ def create_tls_context(config: BrokerConfig) -> ssl.SSLContext | None:
         return None
     options = config.options
     try:
-        if options["ca_file"]:
-            context = create_verifying_context(options["ca_file"])
-        else:
-            context = create_client_tls_context()
+        context = create_verifying_context(options["ca_file"] or None)
     except ssl.SSLError:
         raise BrokerError("has a ca_file that is not a certificate in PEM format") from None
     if not config.is_on("verify"):

@@ -13,7 +13,7 @@ from node.runtime.ldap.connection import LdapConnection
 from node.runtime.ldap.filters import check_filter
 from node.runtime.ldap.interface import LdapSession, LdapUnavailable
 from node.runtime.ldap.session import LookupSession
-from node.runtime.network.http_client import create_client_tls_context
+from node.runtime.network.verification import create_verifying_context
 
 CONNECT_S = 3.0  # for each server: DNS, TCP, TLS, the bind and the check of the bases
 
@@ -77,7 +77,7 @@ class LdapClient:
         if self._config.plaintext and not url.startswith("ldaps:"):
             return None
         if self._tls is None:
-            context = await asyncio.to_thread(create_client_tls_context)  # it reads many files
+            context = await asyncio.to_thread(create_verifying_context)  # it reads many files
             if self._config.skip_verify:
                 context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
             self._tls = context

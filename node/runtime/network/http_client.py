@@ -9,15 +9,13 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
-from functools import cache
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.base.config.redaction import strip_url_credentials
 from node.base.errors import Unavailable
 from node.runtime.network.keepalive_http_client import DRAIN_BYTES, DRAIN_S, KeepAliveHttpClient
 from node.runtime.network.post_addresses import PostAddress, parse_post_address
-from node.runtime.network.verification import create_verifying_context
+from node.runtime.network.verification import client_tls_context
 
 if TYPE_CHECKING:
     import httpx
@@ -169,38 +167,14 @@ async def _read_body(response: httpx.Response, max_bytes: int) -> bytes:
     return bytes(body)
 
 
-@cache
-def client_tls_context() -> ssl.SSLContext:
-    """Returns the context of all outgoing TLS: the system's authorities, plus SSL_CERT_FILE and SSL_CERT_DIR.
-
-    It is cached, because loading the certificates takes longer than a request.
-    """
-    return create_client_tls_context()
-
-
-def create_client_tls_context() -> ssl.SSLContext:
-    """Returns a context like `client_tls_context`, which the caller may change."""
-    context = create_verifying_context()
-    add_system_authorities(context)
-    return context
-
-
-def add_system_authorities(context: ssl.SSLContext) -> None:
-    """Completes a context that has loaded its default certificates."""
-    # OpenSSL reads these variables instead of the system's locations, so the system's are added again.
-    system = ssl.get_default_verify_paths()
-    if "SSL_CERT_FILE" in os.environ and Path(system.openssl_cafile).is_file():
-        context.load_verify_locations(cafile=system.openssl_cafile)
-    if "SSL_CERT_DIR" in os.environ and Path(system.openssl_capath).is_dir():
-        context.load_verify_locations(capath=system.openssl_capath)
-
-
 def describe_connection_failure(error: BaseException) -> str:
     """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
     cause: BaseException | None = error
     for _ in range(_MAX_CAUSES):  # an error that was raised again from its wrapper makes a cycle
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return f"its certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE"
+            return (
+                f"its certificate is not trusted: {cause.verify_message}; see HOLDFAST_TRUSTED_CAS"
+            )
         if isinstance(cause, socket.gaierror):
             return "its host name cannot be resolved"
         cause = cause and (cause.__cause__ or cause.__context__)

@@ -218,6 +218,10 @@ def test_tls_and_passwords_are_checked(servers, brokers):
         )
     assert "wrong-password" not in node.log() + reasons and "Traceback" not in node.log()
 
+    node.restart(HOLDFAST_TRUSTED_CAS=servers.tls.ca)  # the remedy that the reason names
+    until("the waiting events", lambda: all(broker.read("refused") for broker in brokers))
+    node.stop()
+
 
 @pytest.fixture
 def start_cluster(brokers):

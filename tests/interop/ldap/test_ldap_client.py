@@ -289,7 +289,7 @@ async def test_certificates_are_verified(slapd, scheme, monkeypatch):
     misnamed = slapd.config(servers=[url.replace("127.0.0.1", "other.test")])
     await expect_outage(misnamed, "Hostname mismatch")
     monkeypatch.delenv("SSL_CERT_FILE")
-    await expect_outage(slapd.config(servers=[url]), "not trusted.*SSL_CERT_FILE")
+    await expect_outage(slapd.config(servers=[url]), "not trusted.*HOLDFAST_TRUSTED_CAS")
     assert await find_user(misnamed | {"skip_verify": True}, "bob")
 
 

@@ -38,7 +38,7 @@ def node(servers, slapd, staff):
         HOLDFAST_LDAP=json.dumps(slapd.config()),
         HOLDFAST_LDAP_CHECK_INTERVAL="1s",
         HOLDFAST_AUDIT=str(servers.dir / "audit.log"),
-        SSL_CERT_FILE=slapd.ca,
+        HOLDFAST_TRUSTED_CAS=slapd.ca,
     )
     node.s3.create_bucket(Bucket="data")
     node.command("policy", "attach", "readwrite", "--ldap-group", staff)

@@ -12,10 +12,12 @@ import pytest
 
 from node.app.alerting.delivery import send_message
 from node.app.alerting.messages import Message
+from node.base.config.authorities import read_authorities
 from node.base.config.options import Secret
 from node.cli.client_tls import load_tls_context
-from node.runtime.network.http_client import create_client_tls_context
-from node.runtime.network.verification import create_verifying_context
+from node.runtime.network.tls import CertificateStore
+from node.runtime.network.verification import create_verifying_context, trust_authorities
+from tests.fakes.certificate_authority import CertAuthority
 
 KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 RECIPE = f"""
@@ -59,10 +61,10 @@ def test_pythons_default_refuses_this_ca(server):
 
 def test_nodes_and_commands_accept_it_and_check_the_name(server, monkeypatch):
     with pytest.raises(ssl.SSLCertVerificationError, match="issuer"):
-        connect(server, create_client_tls_context())
+        connect(server, create_verifying_context())
     contexts = [load_tls_context(server.ca), create_verifying_context(server.ca)]
     monkeypatch.setenv("SSL_CERT_FILE", server.ca)
-    for context in (*contexts, create_client_tls_context()):
+    for context in (*contexts, create_verifying_context()):
         connect(server, context)
         with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
             connect(server, context, "localhost")
@@ -72,3 +74,26 @@ async def test_alerts_accept_it(server, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", server.ca)
     url = Secret(f"jsons://127.0.0.1:{server.server_port}")
     assert not await send_message(url, Message("title", "body", "info"))
+
+
+@pytest.fixture
+def trust():
+    yield lambda file: trust_authorities(read_authorities(file).certificates)
+    trust_authorities(())
+
+
+async def test_a_trusted_certificate_need_not_be_a_root(server, trust):
+    trust(server.ca.replace("ca.crt", "tls.crt"))
+    connect(server, create_verifying_context())
+    url = Secret(f"jsons://127.0.0.1:{server.server_port}")
+    assert not await send_message(url, Message("title", "body", "info"))
+
+
+def test_trusted_cas_apply_neither_to_peers_nor_beside_a_brokers_own(server, trust, tmp_path):
+    trust(server.ca)
+    connect(server, create_verifying_context())
+    files = CertAuthority(tmp_path).files()
+    for_peers = CertificateStore(files).bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_CLIENT)
+    for context in (for_peers, create_verifying_context(files.ca)):
+        with pytest.raises(ssl.SSLCertVerificationError):
+            connect(server, context)
