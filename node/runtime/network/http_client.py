@@ -76,12 +76,24 @@ class HttpClient:
             return HttpResponse(response.status_code, dict(response.headers), found)
 
     async def get(self, url: str, *, max_bytes: int) -> bytes:
-        """Returns the body of a 200 response, or raises Unavailable. Users supply the URL, so it gets no pool."""
+        """Returns the body of a 200 response, or raises Unavailable. Users supply the URL, so it gets no pool.
+
+        It follows redirects that keep TLS. The URL's credentials go only to its own origin.
+        """
         try:
-            async with self._open(None, "GET", url, {}, b"") as response:
-                if response.status_code != 200:
-                    raise Unavailable(f"returned status {response.status_code}")
-                return await _read_body(response, max_bytes)
+            first = address = parse_post_address(url)
+            for _ in range(1 + _MAX_REDIRECTS):
+                sends_credentials = first.authorization and address.origin == first.origin
+                headers = {"authorization": first.authorization} if sends_credentials else {}
+                async with self._open(None, "GET", address.url, headers, b"") as response:
+                    if response.status_code == 200:
+                        return await _read_body(response, max_bytes)
+                    if not response.has_redirect_location:
+                        raise Unavailable(f"returned status {response.status_code}")
+                if (moved := address.follow(response.headers["location"], any_host=True)) is None:
+                    raise Unavailable("redirects to an address that is invalid or lacks TLS")
+                address = moved
+            raise Unavailable(f"redirects more than {_MAX_REDIRECTS} times")
         except Unavailable as error:
             raise Unavailable(f"{strip_url_credentials(url)} {error}") from None
 

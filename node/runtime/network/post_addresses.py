@@ -1,4 +1,4 @@
-"""Parses the URLs of webhooks, and decides which of their redirects are safe to follow."""
+"""Parses the URLs of webhooks and OpenID documents, and decides which of their redirects are safe to follow."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ class PostAddress:
     path: str  # without a final slash
     authorization: str  # the header for the URL's credentials, or ""
 
-    def follow(self, location: str) -> PostAddress | None:
-        """Returns where a redirect leads, unless it leaves the host or drops TLS."""
+    def follow(self, location: str, *, any_host: bool = False) -> PostAddress | None:
+        """Returns where a redirect leads, unless it drops TLS or, without `any_host`, leaves the host."""
         try:
             moved = parse_post_address(urljoin(self.url, location))
         except Unavailable, ValueError:
             return None
         keeps_tls = moved.url.startswith("https:") or self.url.startswith("http:")
-        return moved if location and moved.host == self.host and keeps_tls else None
+        return moved if location and keeps_tls and (any_host or moved.host == self.host) else None
 
 
 @lru_cache(maxsize=256)
