@@ -331,7 +331,7 @@ def test_a_deny_holds_if_only_userinfo_has_the_groups(provider: Provider, server
     wait_for_console(node.console)
     node.iam.create_open_id_connect_provider(Url=idp.issuer, ClientIDList=["store"])
     (advice,) = re.findall(r"```json\n([^`]*contractors[^`]*)```", MANUAL.read_text())
-    trust = advice.replace("id.example.com/realm", name).replace("CLIENT", "store")
+    trust = advice.replace("id.example.com/realms/work", name).replace("CLIENT", "store")
     node.iam.create_role(RoleName="guarded", AssumeRolePolicyDocument=trust)
 
     for groups, status in ((["staff"], 200), (["staff", "contractors"], 403), ([], 403)):
@@ -343,7 +343,9 @@ def test_a_deny_holds_if_only_userinfo_has_the_groups(provider: Provider, server
         assert denied(assume, node, "guarded", token)
 
     # The same policy admits a bare token that has the groups.
-    trust = advice.replace("id.example.com/realm", provider.name).replace("CLIENT", provider.client)
+    trust = advice.replace("id.example.com/realms/work", provider.name).replace(
+        "CLIENT", provider.client
+    )
     node.iam.update_assume_role_policy(RoleName="guarded", PolicyDocument=trust)
     for group, scope, is_denied in (
         ("employees", "groups", False),

@@ -16,6 +16,7 @@ import hmac
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -43,6 +44,7 @@ from node.services.identity.openid import (
 
 PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
+_FORM_HEADERS = {"content-type": "application/x-www-form-urlencoded", "accept": "application/json"}
 _AFTER_USERINFO_S = 1.0  # of the request's time, to finish a login whose UserInfo hangs
 
 
@@ -62,6 +64,7 @@ class _PendingLogin(msgspec.Struct, frozen=True, array_like=True):
     expires_s: int
     seed: bytes
     then: str
+    attempt: int = 0  # how often the issuer has refused the scopes
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,20 +141,22 @@ class OpenIdLoginFlow:
         keys: Sequence[bytes],
         *,
         deadline: float,
+        attempt: int = 0,
     ) -> LoginRedirect:
         """Starts a login. `next_page` is the page to open afterwards."""
         login = self._get_login_settings(name)
         discovery = await self._get_discovery_document(login.issuer, deadline)
         expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
         ticket = msgspec.msgpack.encode(
-            _PendingLogin(name, expires_s, self._rng.bytes(16), next_page)
+            _PendingLogin(name, expires_s, self._rng.bytes(16), next_page, attempt)
         )
+        choices = _list_scope_choices(login, discovery)
         challenge = hashlib.sha256(_compute_mac(keys[0], b"verifier", ticket).encode()).digest()
         request = {
             "response_type": "code",
             "client_id": login.client,
             "redirect_uri": redirect_uri,
-            "scope": " ".join(_choose_scopes(login, discovery)),
+            "scope": choices[min(attempt, len(choices) - 1)],
             "state": _compute_mac(keys[0], b"state", ticket),
             "nonce": _compute_mac(keys[0], b"nonce", ticket),
             "code_challenge": _encode_base64url(challenge),
@@ -172,8 +177,11 @@ class OpenIdLoginFlow:
         keys: Sequence[bytes],
         *,
         deadline: float,
-    ) -> LoginResult:
-        """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
+    ) -> LoginResult | LoginRedirect:
+        """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid.
+
+        If the issuer refused the default scopes, it starts the login again with fewer.
+        """
         login, (raw_ticket, started) = self._get_login_settings(name), _decode_ticket(ticket)
         state = given.get("state", "").encode()
         key = next(
@@ -184,12 +192,20 @@ class OpenIdLoginFlow:
             raise _login_error("it was not started in this browser")
         if self._clock.now() >= started.expires_s:
             raise _login_error("it timed out")
-        issuer = (await self._get_discovery_document(login.issuer, deadline))["issuer"]
+        discovery = await self._get_discovery_document(login.issuer, deadline)
+        issuer = discovery["issuer"]
         if not is_same_issuer(given.get("iss", issuer), issuer):
             raise _login_error("the response came from another issuer")
         if "code" not in given:
-            reason = given.get("error_description") or given.get("error") or "nothing"
-            raise _login_error(f"{name} returned an error: {reason[:300]}")
+            reason = (given.get("error_description") or given.get("error") or "nothing")[:300]
+            if given.get("error") == "invalid_scope":
+                # Nodes do not remember a refusal, because any browser can claim one.
+                if (attempt := started.attempt + 1) < len(_list_scope_choices(login, discovery)):
+                    return await self.start_login(
+                        name, redirect_uri, started.then, keys, deadline=deadline, attempt=attempt
+                    )
+                reason += f". {_describe_scope_setting(login)}"
+            raise _login_error(f"{name} returned an error: {reason}")
         token, access_token = await self._exchange_code_for_token(
             login, given["code"], redirect_uri, key, raw_ticket, deadline
         )
@@ -269,40 +285,27 @@ class OpenIdLoginFlow:
             "redirect_uri": redirect_uri,
             "code_verifier": _compute_mac(key, b"verifier", ticket),
         }
-        headers = {
-            "content-type": "application/x-www-form-urlencoded",
-            "accept": "application/json",
-        }
-        auth_methods = discovery.get("token_endpoint_auth_methods_supported") or [
-            "client_secret_basic"
-        ]
-        if login.secret is not None and "client_secret_basic" in auth_methods:
-            pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
-            headers["authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
-        else:
-            form["client_id"] = login.client
-            if login.secret is not None:
-                form["client_secret"] = login.secret.value
         address = get_discovered_endpoint(discovery, login.issuer.location, "token_endpoint")
-
-        data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
-        response = await self._call_issuer(
-            login.issuer,
-            lambda: self._send("POST", address, headers, data, max_bytes=max_bytes),
-            deadline,
-        )
-        try:
-            body = json.loads(response.body)
-        except ValueError, RecursionError:
-            body = None
-        body = body if isinstance(body, dict) else {}
-        token = body.get("id_token")
-        if response.status != 200 or not isinstance(token, str):
-            reason = (
-                body.get("error_description") or body.get("error") or f"status {response.status}"
-            )
-            raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
-        return token, str(body.get("access_token", ""))
+        reasons: list[str] = []
+        for headers, fields in _list_client_authentications(login, discovery):
+            data = urlencode(form | fields).encode()
+            request = partial(
+                self._send, "POST", address, _FORM_HEADERS | headers, data,
+                max_bytes=limits.OPENID_DOCUMENT_BYTES,
+            )  # fmt: skip
+            response = await self._call_issuer(login.issuer, request, deadline)
+            try:
+                body = json.loads(response.body)
+            except ValueError, RecursionError:
+                body = None
+            body = body if isinstance(body, dict) else {}
+            if response.status == 200 and isinstance(token := body.get("id_token"), str):
+                return token, str(body.get("access_token", ""))
+            reason = body.get("error_description") or body.get("error")
+            reasons.append(str(reason or f"status {response.status}")[:300])
+            if response.status not in (400, 401, 403) or body.get("error") == "invalid_grant":
+                break  # the client's authentication was not the problem
+        raise _login_error(f"the issuer returned no token: {'; '.join(dict.fromkeys(reasons))}")
 
     async def _call_issuer[T](
         self, issuer: Issuer, request: Callable[[], Awaitable[T]], deadline: float
@@ -321,18 +324,50 @@ def get_login_name(ticket: str) -> str:
     return _decode_ticket(ticket)[1].login
 
 
-def _choose_scopes(login: _Client, configuration: Mapping[str, Any]) -> tuple[str, ...]:
-    """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
-    issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
+def _list_scope_choices(login: _Client, discovery: Mapping[str, Any]) -> list[str]:
+    """Returns the `scope` of each attempt: only the configured one, or else ever fewer of the offered scopes.
+
+    An issuer advertises the scopes of all its clients. Keycloak refuses a login that requests another client's.
+    """
     if login.scopes:
-        return tuple(dict.fromkeys(("openid", *login.scopes)))
-    offered = configuration.get("scopes_supported")
-    if isinstance(offered, list) and not login.roles:
+        return [_join_scopes(login.scopes)]
+    offered = discovery.get("scopes_supported")
+    if not isinstance(offered, list):
+        return [_join_scopes(_DEFAULT_SCOPES)]
+    groups = ["groups"] if "groups" in offered else []  # not a standard scope
+    choices: list[Sequence[str]] = [(*_DEFAULT_SCOPES, *groups), _DEFAULT_SCOPES]
+    if not login.roles:
         # As at MinIO, because any of them may carry the policy claim. The console needs no refresh token.
-        return tuple(dict.fromkeys(("openid", *(str(s) for s in offered if s != "offline_access"))))
-    if isinstance(offered, list) and "groups" in offered:
-        return (*_DEFAULT_SCOPES, "groups")
-    return _DEFAULT_SCOPES
+        every = [str(scope) for scope in offered if scope != "offline_access"]
+        choices = [every, *([s for s in every if s in fewer] for fewer in choices)]
+    return list(dict.fromkeys(map(_join_scopes, choices)))
+
+
+def _join_scopes(scopes: Sequence[str]) -> str:
+    return " ".join(dict.fromkeys(("openid", *scopes)))
+
+
+def _describe_scope_setting(login: _Client) -> str:
+    setting = '"scopes" in HOLDFAST_OPENID_PROVIDERS'
+    if login.roles:
+        setting = "scope= in HOLDFAST_OPENID_LOGINS"
+    return f"Allow the client these scopes at the provider, or list the allowed ones as {setting}"
+
+
+def _list_client_authentications(
+    login: _Client, discovery: Mapping[str, Any]
+) -> list[tuple[dict[str, str], dict[str, str]]]:
+    """Returns the headers and form fields to try. An issuer that offers both ways may allow a client only one."""
+    if login.secret is None:
+        return [({}, {"client_id": login.client})]
+    pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
+    ways: list[tuple[dict[str, str], dict[str, str]]] = [
+        ({"authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}, {}),
+        ({}, {"client_id": login.client, "client_secret": login.secret.value}),
+    ]
+    offered = discovery.get("token_endpoint_auth_methods_supported")
+    lacks_basic = isinstance(offered, list) and offered and "client_secret_basic" not in offered
+    return ways[1:] if lacks_basic else ways
 
 
 def _compute_mac(key: bytes, purpose: bytes, ticket: bytes) -> str:

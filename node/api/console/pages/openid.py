@@ -26,6 +26,7 @@ from node.services.identity.login_throttle import TooManyAttempts
 from node.services.identity.openid import UserInfo
 from node.services.identity.openid_login import (
     PURPOSE,
+    LoginRedirect,
     LoginResult,
     OpenIdLoginFlow,
     get_login_name,
@@ -59,14 +60,14 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
             services.identity.derive_session_keys(PURPOSE),
             deadline=get_request_deadline(request),
         )
-        response = RedirectResponse(begun.address, status_code=303)
-        _set_login_state_cookie(request, response, access, begun.ticket)
-        return response
+        return _redirect_to_provider(request, access, begun)
 
     @router.page_route(f"{_PATH}/{{name}}/back")
     async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
         login = await _complete_login(request, services, access, flow, name)
+        if isinstance(login, LoginRedirect):
+            return _redirect_to_provider(request, access, login)
         if provider := flow.providers.get(name):
             credential, token = await services.authorizer.sign_in(
                 request.scope, provider, login, deadline=get_request_deadline(request)
@@ -88,6 +89,14 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
         return await finish_login(request, get_login_name(ticket))
 
 
+def _redirect_to_provider(
+    request: Request, access: AccessControl, begun: LoginRedirect
+) -> Response:
+    response = RedirectResponse(begun.address, status_code=303)
+    _set_login_state_cookie(request, response, access, begun.ticket)
+    return response
+
+
 def _get_title(flow: OpenIdLoginFlow, name: str) -> str:
     if (provider := flow.providers.get(name)) and provider.display_name:
         return provider.display_name
@@ -100,7 +109,7 @@ async def _complete_login(
     access: AccessControl,
     flow: OpenIdLoginFlow,
     name: str,
-) -> LoginResult:
+) -> LoginResult | LoginRedirect:
     """Completes the code flow. Attempts are throttled like other logins, because each one calls the provider."""
     now = services.clock.monotonic()
     source = access.get_client_address(request)
