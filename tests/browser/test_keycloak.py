@@ -114,10 +114,27 @@ def test_the_example_with_policies(site):
     site.use_policies()
     text, scopes = site.log_in("ann")
     assert is_logged_in(text), text
-    assert "service_account" in scopes[0] and sorted(scopes[-1]) == ["email", "openid", "profile"]
+    assert len(scopes) == 1
     assert "ann" in site.node.command("user", "list")
     site.assume("ann").put_object(Bucket="data", Key="a", Body=b"text")
     assert site.node.s3.get_object(Bucket="data", Key="a")["Body"].read() == b"text"
+
+
+def test_a_deny_on_a_group_applies_to_a_login_with_policies(site):
+    """Keycloak's scope microprofile-jwt also has a claim `groups`."""
+    site.use_policies(role_policies=["all-but-interns"])
+    deny = {"Effect": "Deny", "Condition": {"ForAnyValue:StringEquals": {"jwt:groups": "interns"}}}
+    statements = [
+        each | {"Action": "s3:*", "Resource": "*"} for each in ({"Effect": "Allow"}, deny)
+    ]
+    document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+    site.node.iam.create_policy(PolicyName="all-but-interns", PolicyDocument=document)
+    site.keycloak("groups", name="interns")
+    site.keycloak.add_user("intern", "interns")
+    assert is_logged_in(site.log_in("ann")[0])
+    text, scopes = site.log_in("intern")
+    assert "microprofile-jwt" in scopes[-1]
+    assert text.startswith("seen=1 ") and not is_logged_in(text), text
 
 
 def test_a_person_without_a_role_gets_no_access(site):

@@ -44,6 +44,8 @@ from node.services.identity.openid import (
 
 PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
+# The console needs no refresh token, and Keycloak allows its `service_account` only to clients that log in themselves.
+_UNNEEDED_SCOPES = ("offline_access", "service_account")
 _FORM_HEADERS = {"content-type": "application/x-www-form-urlencoded", "accept": "application/json"}
 _AFTER_USERINFO_S = 1.0  # of the request's time, to finish a login whose UserInfo hangs
 
@@ -337,8 +339,8 @@ def _list_scope_choices(login: _Client, discovery: Mapping[str, Any]) -> list[st
     groups = ["groups"] if "groups" in offered else []  # not a standard scope
     choices: list[Sequence[str]] = [(*_DEFAULT_SCOPES, *groups), _DEFAULT_SCOPES]
     if not login.roles:
-        # As at MinIO, because any of them may carry the policy claim. The console needs no refresh token.
-        every = [str(scope) for scope in offered if scope != "offline_access"]
+        # As at MinIO, because any of them may carry the policy claim.
+        every = [str(scope) for scope in offered if scope not in _UNNEEDED_SCOPES]
         choices = [every, *([s for s in every if s in fewer] for fewer in choices)]
     return list(dict.fromkeys(map(_join_scopes, choices)))
 

@@ -20,7 +20,7 @@ from node.services.identity.openid_login import LoginRedirect, OpenIdLoginFlow
 
 ISSUER, BACK, KEYS = "https://id.example.com", "https://console.example.com/back", [bytes(32)]
 STANDARD = ["openid", "profile", "email"]
-OFFERED = [*STANDARD, "groups", "teams", "offline_access"]
+OFFERED = [*STANDARD, "groups", "teams", "offline_access", "service_account"]
 INVALID_CLIENT = (401, {"error": "invalid_client"})
 
 
@@ -83,7 +83,7 @@ class Provider:
 
 @pytest.mark.parametrize("roles", [False, True])
 async def test_a_login_gets_the_widest_documented_scopes_that_its_client_allows(roles):
-    documented = [OFFERED[:-1], OFFERED[:-2], STANDARD][roles:]
+    documented = [OFFERED[:5], OFFERED[:4], STANDARD][roles:]
     for size in range(len(OFFERED)):
         for allowed in itertools.combinations(OFFERED[1:], size):
             provider = Provider(roles=roles, allowed=["openid", *allowed])
@@ -109,7 +109,7 @@ async def test_a_refusal_affects_no_other_login():
     await provider.log_in()
     provider.allowed, provider.requested = OFFERED, []
     await provider.log_in()
-    assert provider.requested == [OFFERED[:-1]]
+    assert provider.requested == [OFFERED[:5]]
 
 
 @pytest.mark.parametrize(
