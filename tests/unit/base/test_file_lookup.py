@@ -24,7 +24,7 @@ MAY_USE_PATH = {
     "app/recovery/folders.py",
     "cli/client_config.py",
     "cli/dev.py",
-    "runtime/network/http_client.py",
+    "runtime/network/verification.py",
     "runtime/system/file_systems.py",
     "runtime/system/memory_usage.py",
     "storage_engine/catalog/rocksdb.py",
