@@ -118,6 +118,11 @@ async def test_an_alert_goes_to_another_host_only_if_its_url_allows_it() -> None
         assert await alert(site, "json?redirect=yes") == "" and site.received == 1
 
 
+async def test_a_token_in_a_header_does_not_go_to_another_port() -> None:
+    with serve(200) as other, serve(307, f"http://{other.host}/moved") as site:
+        assert "another port" in await alert(site, "gotify") and not other.received
+
+
 async def test_a_redirect_may_add_tls_but_not_remove_it(tmp_path, monkeypatch) -> None:
     tls = Certificates(tmp_path)
     monkeypatch.setenv("SSL_CERT_FILE", tls.ca)

@@ -7,7 +7,7 @@ also responds with 200.
 from __future__ import annotations
 
 from typing import Any
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import SplitResult, parse_qsl, urlsplit
 
 from requests import PreparedRequest, RequestException, Response, Session
 
@@ -55,11 +55,17 @@ def _find_objection(sent: PreparedRequest, following: PreparedRequest) -> str:
         return "to another host"
     if new.scheme not in (old.scheme, "https"):
         return "to an address without TLS"
+    if new.scheme == old.scheme and _get_port(new) != _get_port(old):
+        return "to another port"  # a service's token may be in any header
     # Without a body, the message is in the query.
     loses_query = not sent.body and not set(parse_qsl(old.query)) <= set(parse_qsl(new.query))
     if following.method != sent.method or following.body != sent.body or loses_query:
         return "without the message"
     return ""
+
+
+def _get_port(url: SplitResult) -> int:
+    return url.port or (443 if url.scheme == "https" else 80)
 
 
 def _path(request: PreparedRequest) -> str:
