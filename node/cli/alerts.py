@@ -34,7 +34,8 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
             print_line(f"target {target.name}: {result}")
         if any(target.error for target in targets):
             print_line(
-                "Correct the server, or HOLDFAST_ALERT_URLS and restart. Then test again.", err=True
+                "Correct the server, or correct the node's settings and restart it. Then test again.",
+                err=True,
             )
         else:
             print_line(

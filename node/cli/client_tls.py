@@ -9,12 +9,15 @@ from urllib.parse import urlsplit
 
 from node.base.config.authorities import read_authorities
 from node.cli.client_config import ClientConfig
-from node.runtime.network.verification import create_verifying_context, trust_authorities
+from node.runtime.network.verification import (
+    EXPIRED,
+    NOT_YET_VALID,
+    WRONG_NAME,
+    create_verifying_context,
+    trust_authorities,
+)
 
-# Of OpenSSL
-_NO_CHECK_TIME = 0x200000
-_NOT_YET_VALID, _EXPIRED = 9, 10
-_WRONG_NAME = (62, 64)
+_NO_CHECK_TIME = 0x200000  # a flag of OpenSSL
 
 
 def choose_tls_context(config: ClientConfig, endpoint: str) -> ssl.SSLContext:
@@ -56,16 +59,16 @@ def trust_exactly(certificates: tuple[bytes, ...]) -> ssl.SSLContext:
 
 def describe_certificate_error(endpoint: str, error: ssl.SSLCertVerificationError) -> str:
     subject = f"the certificate of {endpoint}"
-    if error.verify_code in _WRONG_NAME:
+    if error.verify_code in WRONG_NAME:
         return (
             f"{subject} is not valid for the name {urlsplit(endpoint).hostname}. Put a name from the "
             "certificate in --endpoint or HOLDFAST_ENDPOINT, or add this name to the certificate"
         )
-    if error.verify_code == _EXPIRED:
+    if error.verify_code == EXPIRED:
         return (
             f"{subject} has expired. Renew the file that HOLDFAST_TLS_CERTIFICATE names on the node"
         )
-    if error.verify_code == _NOT_YET_VALID:
+    if error.verify_code == NOT_YET_VALID:
         return f"{subject} is not valid yet. Check this machine's clock"
     return (
         f"{subject} is not trusted ({error.verify_message}). Set HOLDFAST_TRUSTED_CAS to a file with the "

@@ -23,11 +23,10 @@ import apprise
 from node.app.alerting.redirects import RedirectRefused, restrict_redirects
 from node.runtime.network.verification import (
     add_authorities,
+    describe_refusal,
     tolerate_missing_extensions,
     trust_authorities,
 )
-
-_X509_NAME_MISMATCH = (62, 64)  # OpenSSL's codes for a host name and for an IP address
 
 
 class _FailureRecorder(logging.Handler):
@@ -54,10 +53,8 @@ def _describe_error(error: BaseException) -> str:
             return "the mail server refused the recipient"
         case smtplib.SMTPResponseException():
             return f"SMTP status {error.smtp_code}"
-        case ssl.SSLCertVerificationError(verify_code=code) if code in _X509_NAME_MISMATCH:
-            return "the server's certificate is for another host name"  # OpenSSL's text quotes it
-        case ssl.SSLCertVerificationError(verify_message=reason):
-            return f"the server's certificate is not trusted ({reason}; for a private CA, set HOLDFAST_TRUSTED_CAS)"
+        case ssl.SSLCertVerificationError():
+            return f"the server's certificate is not trusted ({describe_refusal(error)})"
         case ssl.SSLError():
             return "the TLS handshake failed"
         case socket.gaierror():

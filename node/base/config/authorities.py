@@ -14,7 +14,8 @@ from node.base.config import text_files
 from node.base.errors import ConfigError
 from node.base.limits import MAX_CONFIG_BYTES
 
-_PEM_BLOCK = re.compile(rb"-----BEGIN (?:CERTIFICATE|PKCS7)-----([^-]*)")
+_PEM_BLOCK = re.compile(rb"-----BEGIN (?:CERTIFICATE|TRUSTED CERTIFICATE|PKCS7)-----([^-]*)")
+_BINARY = re.compile(rb"[\x00-\x08]")
 _DER_SEQUENCE = b"\x30"
 
 
@@ -26,8 +27,16 @@ class Authorities:
     warnings: tuple[str, ...] = ()
 
 
+class NoAuthorities(ConfigError):
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"HOLDFAST_TRUSTED_CAS: {reason}. Name one file with a CA's certificate, or one folder"
+        )
+        self.reason = reason
+
+
 def read_authorities(path: str | None) -> Authorities:
-    """Reads a file, or each file of a folder. Raises ConfigError if there is no certificate at all."""
+    """Reads a file, or each file of a folder. Raises NoAuthorities if there is no certificate at all."""
     if not path:
         return Authorities()
     certificates: list[bytes] = []
@@ -46,10 +55,12 @@ def read_authorities(path: str | None) -> Authorities:
         except ValueError as error:
             skipped.append(f"{file} cannot be read: {error}")
     if not certificates:
-        reason = skipped[0] if skipped else f"the folder {path} has no files"
-        raise ConfigError(
-            f"HOLDFAST_TRUSTED_CAS: {reason}. Name a CA's certificate, or a folder of them"
+        reason = (
+            skipped[0]
+            if skipped
+            else f"the folder {path} has no files, apart from hidden ones and subfolders"
         )
+        raise NoAuthorities(reason)
     return Authorities(
         tuple(dict.fromkeys(certificates)), tuple(f"a CA is skipped: {each}" for each in skipped)
     )
@@ -74,9 +85,13 @@ def _read_file(file: Path, skipped: list[str]) -> list[bytes]:
     blocks = [_decode_block(text) for text in _PEM_BLOCK.findall(data)]
     found = blocks or [_parse_der(data)]
     if not any(found):
-        raise ValueError("it contains no certificate in PEM, DER or PKCS #7 format")
+        raise ValueError("it contains no plain certificate in PEM, DER or PKCS #7 format")
     if not all(found):
-        skipped.append(f"certificate {found.index([]) + 1} of {file} is damaged")
+        skipped.append(
+            f"certificate {found.index([]) + 1} of {file} is damaged or has trust settings"
+        )
+    elif blocks and _BINARY.search(data):
+        skipped.append(f"{file} has more than PEM text: put each format in a file of its own")
     return [certificate for each in found for certificate in each]
 
 

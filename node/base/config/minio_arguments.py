@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.base.config.authorities import list_certificate_files, read_authorities
+from node.base.config.authorities import NoAuthorities, list_certificate_files, read_authorities
 from node.base.config.minio_variables import Translation, is_off
 from node.base.config.options import ALL_ADDRESSES, Address, parse_http_listen_address
 from node.base.config.volumes import POOL_MARK, Volume, format_host_port, parse_volumes
@@ -109,8 +109,8 @@ def _find_authorities(folder: Path, result: Translation) -> None:
             return
     try:
         read_authorities(str(folder))
-    except ConfigError:
-        result.warnings.append(f"{folder} is ignored, because it has no readable certificate")
+    except NoAuthorities as error:
+        result.warnings.append(f"MinIO's CAs are ignored: {error.reason}")
     else:
         result.values["trusted_cas"] = (str(folder), f"folder {folder}")
 

@@ -15,7 +15,7 @@ from node.base.config.redaction import strip_url_credentials
 from node.base.errors import Unavailable
 from node.runtime.network.keepalive_http_client import DRAIN_BYTES, DRAIN_S, KeepAliveHttpClient
 from node.runtime.network.post_addresses import PostAddress, parse_post_address
-from node.runtime.network.verification import client_tls_context
+from node.runtime.network.verification import client_tls_context, describe_refusal
 
 if TYPE_CHECKING:
     import httpx
@@ -179,14 +179,14 @@ async def _read_body(response: httpx.Response, max_bytes: int) -> bytes:
     return bytes(body)
 
 
-def describe_connection_failure(error: BaseException) -> str:
+def describe_connection_failure(
+    error: BaseException, ca_setting: str = "HOLDFAST_TRUSTED_CAS"
+) -> str:
     """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
     cause: BaseException | None = error
     for _ in range(_MAX_CAUSES):  # an error that was raised again from its wrapper makes a cycle
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return (
-                f"its certificate is not trusted: {cause.verify_message}; see HOLDFAST_TRUSTED_CAS"
-            )
+            return f"its certificate is not trusted: {describe_refusal(cause, ca_setting)}"
         if isinstance(cause, socket.gaierror):
             return "its host name cannot be resolved"
         cause = cause and (cause.__cause__ or cause.__context__)

@@ -8,6 +8,10 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
+# OpenSSL's codes
+NOT_YET_VALID, EXPIRED = 9, 10
+WRONG_NAME = (62, 64)  # for a host name and for an IP address
+
 _private_authorities: list[bytes] = []
 
 
@@ -60,3 +64,14 @@ def tolerate_missing_extensions(context: ssl.SSLContext) -> None:
     that `openssl req -x509` creates.
     """
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
+
+def describe_refusal(
+    error: ssl.SSLCertVerificationError, setting: str = "HOLDFAST_TRUSTED_CAS"
+) -> str:
+    """Returns the reason and its remedy. `setting` names the CAs that the connection trusts."""
+    if error.verify_code in WRONG_NAME:
+        return "it is for another host name"  # OpenSSL's text quotes the name, which may be secret
+    if error.verify_code in (NOT_YET_VALID, EXPIRED):
+        return f"{error.verify_message}; check the dates of the server's certificate and of its CA"
+    return f"{error.verify_message}; for a private CA, see {setting}"

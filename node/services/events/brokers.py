@@ -109,4 +109,5 @@ class Broker:
 def _describe(error: Exception) -> str:
     if isinstance(error, BrokerError):
         return str(error)
-    return f"cannot be reached ({describe_connection_failure(error)})"
+    reason = describe_connection_failure(error, "its ca_file or, without one, HOLDFAST_TRUSTED_CAS")
+    return f"cannot be reached ({reason})"

@@ -87,10 +87,13 @@ def test_a_folder_skips_what_is_no_certificate(tmp_path, pems):
     ("content", "reason"),
     [
         (None, "No such file"),
-        (b"", "no certificate"),
-        (b"-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----", "no certificate"),
-        (b"-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----", "no certificate"),
-        (b"\x30\x82" + bytes(50), "no certificate"),
+        (b"", "no plain certificate"),
+        (
+            b"-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----",
+            "no plain certificate",
+        ),
+        (b"-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----", "no plain certificate"),
+        (b"\x30\x82" + bytes(50), "no plain certificate"),
         (b"#" * (MAX_CONFIG_BYTES + 1), "too large"),
     ],
     ids=["missing", "empty", "key", "damaged PEM", "damaged DER", "too large"],
@@ -101,6 +104,18 @@ def test_a_file_without_a_certificate_stops_the_start(tmp_path, content, reason)
     with pytest.raises(InvalidConfig, match=f"HOLDFAST_TRUSTED_CAS: .*/ca .*{reason}") as caught:
         load(tmp_path / "ca")
     assert "c2VjcmV0" not in str(caught.value)
+
+
+@pytest.mark.parametrize("second", ["DER", "UTF-16", "trust settings"])
+def test_a_certificate_that_is_not_read_is_reported(tmp_path, pems, second):
+    command = ["openssl", "x509", "-addreject", "serverAuth"]
+    rejected = subprocess.run(
+        command, input=pems[1].encode(), capture_output=True, timeout=60
+    ).stdout
+    more = {"DER": der(pems[1])[0], "UTF-16": pems[1].encode("utf-16"), "trust settings": rejected}
+    (file := tmp_path / "both").write_bytes(pems[0].encode() + more[second])
+    settings = load(file)
+    assert settings.authorities == der(pems[0]) and str(file) in list_skipped(settings)[0]
 
 
 def test_an_empty_folder_stops_the_start(tmp_path):

@@ -16,7 +16,11 @@ from node.base.config.authorities import read_authorities
 from node.base.config.options import Secret
 from node.cli.client_tls import load_tls_context
 from node.runtime.network.tls import CertificateStore
-from node.runtime.network.verification import create_verifying_context, trust_authorities
+from node.runtime.network.verification import (
+    create_verifying_context,
+    describe_refusal,
+    trust_authorities,
+)
 from tests.fakes.certificate_authority import CertAuthority
 
 KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
@@ -68,6 +72,15 @@ def test_nodes_and_commands_accept_it_and_check_the_name(server, monkeypatch):
         connect(server, context)
         with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
             connect(server, context, "localhost")
+
+
+def test_only_an_unknown_ca_is_blamed_on_the_setting(server):
+    with pytest.raises(ssl.SSLCertVerificationError) as unknown:
+        connect(server, create_verifying_context())
+    assert "HOLDFAST_TRUSTED_CAS" in describe_refusal(unknown.value)
+    with pytest.raises(ssl.SSLCertVerificationError) as misnamed:
+        connect(server, create_verifying_context(server.ca), "localhost")
+    assert describe_refusal(misnamed.value) == "it is for another host name"
 
 
 async def test_alerts_accept_it(server, monkeypatch):
