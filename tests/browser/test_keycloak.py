@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from urllib.parse import parse_qs, urlsplit
 
 import httpx
@@ -14,11 +15,12 @@ from playwright.sync_api import expect
 from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import Holdfast
 from tests.servers.keycloak import PASSWORD, Keycloak
-from tests.servers.process import Servers
+from tests.servers.process import Servers, until
 from tests.unit.project import documents
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 MANUAL = documents.read_document("docs/deploy/openid.md")
+STAFF = "arn:aws:iam::000000000000:role/staff"
 READ_WRITE = "arn:aws:iam::aws:policy/readwrite"
 
 
@@ -37,6 +39,7 @@ class Site:
         for placeholder, value in (
             ("id.example.com", self.keycloak.host),
             ("https://console.example.com", self.node.console),
+            ("https://s3.example.com", self.node.url),
             ("CLIENT", "s3"),
             ("USER", "ann"),
         ):
@@ -81,20 +84,25 @@ class Site:
             page.wait_for_load_state()
             return f"{urlsplit(page.url).query} {page.inner_text('body')}", scopes
 
-    def get_id_token(self, person):
+    def get_token(self, person, kind="id_token"):
         self.keycloak(self.client, "PUT", directAccessGrantsEnabled=True)
         form = {"grant_type": "password", "username": person, "password": PASSWORD}
         response = httpx.post(
             f"{self.keycloak.issuer}/protocol/openid-connect/token",
             data=form | {"scope": "openid"}, auth=("s3", "SECRET"), verify=False, trust_env=False, timeout=60,
         )  # fmt: skip
-        return response.raise_for_status().json()["id_token"]
+        return response.raise_for_status().json()[kind]
 
-    def assume(self, person, role=None):
+    def find_role_arn(self):
+        with pytest.raises(ClientError, match="RoleArn") as refusal:
+            self.assume("ann")
+        return re.search(r"arn:minio:[\w:/-]+", str(refusal.value))[0]
+
+    def assume(self, person, role=None, kind="id_token"):
         sts = self.node.client("sts", signature_version=UNSIGNED, parameter_validation=False)
-        arn = {"RoleArn": f"arn:aws:iam::000000000000:role/{role}"} if role else {}
+        arn = {"RoleArn": role} if role else {}
         given = sts.assume_role_with_web_identity(
-            **arn, RoleSessionName="test", WebIdentityToken=self.get_id_token(person)
+            **arn, RoleSessionName="test", WebIdentityToken=self.get_token(person, kind)
         )["Credentials"]
         keys = [given[each] for each in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
         return self.node.client("s3", keys)
@@ -118,6 +126,10 @@ def test_the_example_with_policies(site):
     assert "ann" in site.node.command("user", "list")
     site.assume("ann").put_object(Bucket="data", Key="a", Body=b"text")
     assert site.node.s3.get_object(Bucket="data", Key="a")["Body"].read() == b"text"
+    assert site.assume("ann", kind="access_token").list_buckets()["Buckets"]
+    env = {"ID_TOKEN": site.get_token("ann")}
+    printed = site.node.servers.run(["sh", "-c", site.block("curl")], **env).stdout
+    assert "<SessionToken>" in printed
 
 
 def test_a_deny_on_a_group_applies_to_a_login_with_policies(site):
@@ -135,6 +147,41 @@ def test_a_deny_on_a_group_applies_to_a_login_with_policies(site):
     text, scopes = site.log_in("intern")
     assert "microprofile-jwt" in scopes[-1]
     assert text.startswith("seen=1 ") and not is_logged_in(text), text
+
+    role = site.find_role_arn()
+    for kind in ("id_token", "access_token"):
+        site.assume("ann", role, kind).put_object(Bucket="data", Key="a")
+        with pytest.raises(ClientError, match="AccessDenied"):
+            site.assume("intern", role, kind).put_object(Bucket="data", Key="a")
+
+
+def test_the_advice_for_nested_and_missing_groups(site):
+    keycloak = site.keycloak
+    site.use_policies(role_policies=["employees-only"])
+    denials = [
+        {"Effect": "Deny", "Condition": {"ForAnyValue:StringLike": {"jwt:groups": "/vendors*"}}},
+        {"Effect": "Deny", "Condition": {"Null": {"jwt:groups": "true"}}},
+    ]
+    statements = [
+        each | {"Action": "s3:*", "Resource": "*"} for each in ({"Effect": "Allow"}, *denials)
+    ]
+    document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+    site.node.iam.create_policy(PolicyName="employees-only", PolicyDocument=document)
+    for group in ("vendors", "sales"):
+        keycloak(f"groups/{keycloak('groups', name=group)}/children", name="east")
+        keycloak.add_user(f"of-{group}", f"/{group}/east")
+    mappers = f"{site.client}/protocol-mappers/models"
+    mapper = next(each for each in keycloak(mappers, "GET") if each["name"] == "groups")
+    with_paths = mapper | {"config": mapper["config"] | {"full.path": "true"}}
+    keycloak(f"{mappers}/{mapper['id']}", "PUT", **with_paths)
+    try:
+        role = site.find_role_arn()
+        assert site.assume("of-sales", role).list_buckets()["Buckets"]
+        for person in ("of-vendors", "ann"):
+            with pytest.raises(ClientError, match="AccessDenied"):
+                site.assume(person, role).put_object(Bucket="data", Key="a")
+    finally:
+        keycloak(f"{mappers}/{mapper['id']}", "PUT", **mapper)
 
 
 def test_a_person_without_a_role_gets_no_access(site):
@@ -165,6 +212,7 @@ def test_listed_scopes_are_requested_once_and_never_dropped(site):
 def test_a_wrong_secret_is_named(site):
     site.use_policies(client_secret="wrong")
     assert "Invalid client" in site.log_in("ann")[0]
+    until("the log line", lambda: re.search("OpenID login failed.*Invalid client", site.node.log()))
 
 
 def test_a_client_that_takes_its_secret_only_in_the_form(site):
@@ -172,7 +220,7 @@ def test_a_client_that_takes_its_secret_only_in_the_form(site):
     site.keycloak(site.client, "PUT", attributes={method: "client_secret_post"})
     try:
         with pytest.raises(httpx.HTTPStatusError, match="401"):
-            site.get_id_token("ann")  # with the header
+            site.get_token("ann")  # with the header
         site.use_policies()
         assert is_logged_in(site.log_in("ann")[0])
     finally:
@@ -194,7 +242,7 @@ def test_the_example_with_roles_and_groups(site):
         keycloak("groups", name=group)
         keycloak.add_user(f"one-of-{group}", group)
     assert is_logged_in(site.log_in("one-of-employees")[0])
-    assert site.assume("one-of-employees", "staff").list_buckets()["Buckets"]
+    assert site.assume("one-of-employees", STAFF).list_buckets()["Buckets"]
     assert "may not assume" in site.log_in("one-of-contractors")[0]
     with pytest.raises(ClientError, match="AccessDenied"):
-        site.assume("one-of-contractors", "staff")
+        site.assume("one-of-contractors", STAFF)

@@ -267,9 +267,14 @@ class IdTokenVerifier:
         """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
         found = await self._fetch_json(issuer.config_url or issuer.url + _WELL_KNOWN)
         if not isinstance(found.get("issuer"), str):
-            raise HoldfastError(f"{issuer.location} publishes no issuer")
+            raise HoldfastError(
+                f"{issuer.location} publishes no issuer; a discovery URL ends in {_WELL_KNOWN}"
+            )
         if issuer.url and not is_same_issuer(found["issuer"], issuer.url):
-            raise HoldfastError(f"{issuer.url} publishes the configuration of another issuer")
+            other = found["issuer"][:200]
+            raise HoldfastError(
+                f"{issuer.url} publishes the configuration of another issuer, {other!r}"
+            )
         return found
 
     async def _fetch_json(self, url: str) -> dict[str, Any]:

@@ -46,6 +46,7 @@ PURPOSE = "openid login"  # key derivation label
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 # The console needs no refresh token, and Keycloak allows its `service_account` only to clients that log in themselves.
 _UNNEEDED_SCOPES = ("offline_access", "service_account")
+_STARTED_ELSEWHERE = "it was not started in this browser, or not at this address. Start again here"
 _FORM_HEADERS = {"content-type": "application/x-www-form-urlencoded", "accept": "application/json"}
 _AFTER_USERINFO_S = 1.0  # of the request's time, to finish a login whose UserInfo hangs
 
@@ -191,7 +192,7 @@ class OpenIdLoginFlow:
             None,
         )
         if key is None or started.login != name:
-            raise _login_error("it was not started in this browser")
+            raise _login_error(_STARTED_ELSEWHERE)
         if self._clock.now() >= started.expires_s:
             raise _login_error("it timed out")
         discovery = await self._get_discovery_document(login.issuer, deadline)
@@ -318,7 +319,7 @@ class OpenIdLoginFlow:
                 lambda until: request(), deadline=deadline, server=issuer.location,
             )  # fmt: skip
         except HoldfastError as error:
-            raise Unavailable(f"the identity provider is not responding: {error}") from error
+            raise Unavailable(f"the identity provider cannot be used: {error}") from error
 
 
 def get_login_name(ticket: str) -> str:
@@ -389,7 +390,7 @@ def _decode_ticket(ticket: str) -> tuple[bytes, _PendingLogin]:
         data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
         return data, msgspec.msgpack.decode(data, type=_PendingLogin)
     except ValueError, msgspec.MsgspecError:
-        raise _login_error("it was not started in this browser") from None
+        raise _login_error(_STARTED_ELSEWHERE) from None
 
 
 def _decode_claims(token: str) -> dict[str, Any]:

@@ -56,8 +56,9 @@ class OpenIdProvider:
 
     @property
     def no_policy_reason(self) -> str:
-        source = "the role policy" if self.role_policies else f"the claim {self.claim}"
-        return f"{source} names no policy that exists"
+        if self.role_policies:
+            return "the role policy names no policy that exists"
+        return f"the claim {self.claim} is missing from the token, or names no policy that exists"
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         of_role = tuple(self.get_stored_name(directory, each) for each in self.role_policies)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 from fastapi import Request
@@ -53,27 +55,29 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     @router.page_route(f"{_PATH}/{{name}}")
     async def start_login(request: Request, name: str, next: str = "/") -> Response:
         """Redirects to the provider. `next` is the console page to open after login."""
-        begun = await flow.start_login(
-            name,
-            _build_redirect_uri(request, services, access, flow, name),
-            next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
-            services.identity.derive_session_keys(PURPOSE),
-            deadline=get_request_deadline(request),
-        )
+        with _log_failure(services, name):
+            begun = await flow.start_login(
+                name,
+                _build_redirect_uri(request, services, access, flow, name),
+                next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
+                services.identity.derive_session_keys(PURPOSE),
+                deadline=get_request_deadline(request),
+            )
         return _redirect_to_provider(request, access, begun)
 
     @router.page_route(f"{_PATH}/{{name}}/back")
     async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
-        login = await _complete_login(request, services, access, flow, name)
-        if isinstance(login, LoginRedirect):
-            return _redirect_to_provider(request, access, login)
-        if provider := flow.providers.get(name):
-            credential, token = await services.authorizer.sign_in(
-                request.scope, provider, login, deadline=get_request_deadline(request)
-            )
-        else:
-            credential, token = await _assume_login_role(request, services, login)
+        with _log_failure(services, name):
+            login = await _complete_login(request, services, access, flow, name)
+            if isinstance(login, LoginRedirect):
+                return _redirect_to_provider(request, access, login)
+            if provider := flow.providers.get(name):
+                credential, token = await services.authorizer.sign_in(
+                    request.scope, provider, login, deadline=get_request_deadline(request)
+                )
+            else:
+                credential, token = await _assume_login_role(request, services, login)
         cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
         # A node of an older version may have issued the ticket.
@@ -87,6 +91,19 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def finish_any_login(request: Request) -> Response:
         ticket = request.cookies.get(_login_state_cookie_name(request, access), "")
         return await finish_login(request, get_login_name(ticket))
+
+
+@contextmanager
+def _log_failure(services: RouteServices, name: str) -> Iterator[None]:
+    """The person sees the reason on the page, but usually only the operator can act on it."""
+    try:
+        yield
+    except (AuthError, ClientError, Unavailable) as error:
+        # Nothing limits the rate of these two, so a stranger could fill the log with them.
+        if getattr(error, "code", "") != "NoSuchPage" and not isinstance(error, TooManyAttempts):
+            reason = error.message if isinstance(error, AuthError) else str(error)
+            services.log.warning("OpenID login failed", issuer=name, reason=reason)
+        raise
 
 
 def _redirect_to_provider(

@@ -60,11 +60,11 @@ def _select_provider(call: IamRequest) -> SignOnProvider:
         problem = f"The role {arn} is not defined."
     else:
         claimed = openid.decode_unverified(call["WebIdentityToken"])[1]
-        found = [
-            p for p in providers if not p.role_policies and openid.is_for(claimed, p.client_id)
-        ]
+        meant = [p for p in providers if openid.is_for(claimed, p.client_id)]
+        found = [p for p in meant if not p.role_policies]
+        wanted = f"the RoleArn arn:minio:iam:::role/{meant[0].role_id}" if meant else "a RoleArn"
         problem = (
-            "The token is not for a client whose policies come from a claim. Specify a RoleArn."
+            f"The token is not for a client whose policies come from a claim. Specify {wanted}."
         )
     if not found:
         raise IamApiError("InvalidParameterValue", problem)
