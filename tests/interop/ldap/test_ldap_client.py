@@ -287,7 +287,7 @@ async def test_certificates_are_verified(slapd, scheme, monkeypatch):
     monkeypatch.setattr(connection_module, "RESOLVER", NameResolver(lambda _: ("127.0.0.1",)))
     url = slapd.url if scheme == "ldap" else slapd.tls_url
     misnamed = slapd.config(servers=[url.replace("127.0.0.1", "other.test")])
-    await expect_outage(misnamed, "Hostname mismatch")
+    await expect_outage(misnamed, "for another host name")
     monkeypatch.delenv("SSL_CERT_FILE")
     await expect_outage(slapd.config(servers=[url]), "not trusted.*HOLDFAST_TRUSTED_CAS")
     assert await find_user(misnamed | {"skip_verify": True}, "bob")
