@@ -400,7 +400,8 @@ def _parse_expires(value: str) -> int:
             f"X-Amz-Expires must be less than {MAX_EXPIRES_S} seconds"
         )
     if expires_s == 0:
-        raise malformed_query_error(f"X-Amz-Expires must be between 1 and {MAX_EXPIRES_S}")
+        # Not left to the check of the time, which would accept the URL until a date in the near future.
+        raise AuthError("AccessDenied", "Request has expired", {"X-Amz-Expires": "0"})
     return expires_s
 
 

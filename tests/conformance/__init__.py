@@ -5,7 +5,7 @@ The ceph/s3-tests cases below have no counterpart here. Their names omit the "te
 
 First half of test_s3.py, up to multipart_copy_improper_range. Holdfast follows AWS where AWS differs:
     an empty continuation token is an error                 bucket_listv2_continuationtoken_empty
-    an out-of-range presigned URL expiry is 400, not 403    object_raw_get_x_amz_expires_out_range_zero, _out_max_range,
+    an out-of-range presigned URL expiry is 400, not 403    object_raw_get_x_amz_expires_out_max_range,
                                                             _out_positive_range, object_raw_put_authenticated_expired
     an owner may create their bucket again                  bucket_recreate_overwrite_acl, bucket_recreate_new_acl
     no grants by email address                              bucket_acl_grant_email

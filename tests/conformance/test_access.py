@@ -212,7 +212,8 @@ def test_presigned_url_expiry(node: OneNode) -> None:
     for method in ("GET", "PUT"):
         assert status(method) == 200
         assert status(method, age_s=601.0) == 403
-        for seconds in ("0", "-7", "604801"):
+        assert status(method, **{"X-Amz-Expires": "0"}) == 403
+        for seconds in ("-7", "604801"):
             assert status(method, **{"X-Amz-Expires": seconds}) == 400
 
 

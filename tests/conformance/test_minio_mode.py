@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hmac
+import json
 import time
 from email.utils import formatdate
 
@@ -54,6 +55,10 @@ def test_aws_mode_refuses_what_widens_access():
         response = assume_role(raw, "a dummy role", headers={"Origin": APP}, **dummy)
         assert (response.outcome, response.headers[ALLOW_ORIGIN]) == ("403 AccessDenied", None)
         assert raw.attempt(f"GET /{bucket}/{SOSAPI}/system.xml").outcome == "404 NoSuchKey"
+        for method in ("GET", "DELETE"):
+            assert (
+                raw.attempt(f"{method} /{bucket}/key?versionId=").outcome == "400 InvalidArgument"
+            )
 
 
 def test_configured_origins_are_allowed_where_no_rules_exist(raw, bucket):
@@ -135,6 +140,57 @@ def test_small_differences_that_applications_rely_on(raw):
         "", "PUT /small?lifecycle", body=f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>"
     )
     assert "x-amz-expiration" in raw.send("", "PUT /small/key").headers
+
+
+def create_versioned_key(raw, bucket):
+    """Returns the id of the only version of `key`."""
+    raw.send("", f"PUT /{bucket}")
+    enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    raw.send("", f"PUT /{bucket}?versioning", body=enabled)
+    return raw.send("", f"PUT /{bucket}/key", body="kept").headers["x-amz-version-id"]
+
+
+@pytest.mark.parametrize(
+    ("line", "action", "version_action"),
+    [
+        ("GET /%s/key?versionId=", "GetObject", "GetObjectVersion"),
+        ("GET /%s/key?tagging&versionId=", "GetObjectTagging", "GetObjectVersionTagging"),
+        ("DELETE /%s/key?tagging&versionId=", "DeleteObjectTagging", "DeleteObjectVersionTagging"),
+        ("DELETE /%s/key?versionId=", "DeleteObject", "DeleteObjectVersion"),
+    ],
+)
+def test_an_empty_version_id_is_authorized_as_no_version(node, raw, line, action, version_action):
+    bucket = node.new_name()
+    version, guest = create_versioned_key(raw, bucket), node.server.guest_key
+    with node.server.guest_allowed(f"s3:{version_action}"):
+        assert raw.attempt(line % bucket, keys=guest).outcome == "403 AccessDenied"
+    with node.server.guest_allowed(f"s3:{action}"):
+        raw.send("", line % bucket, keys=guest)
+    assert raw.send("", f"GET /{bucket}/key?versionId={version}").body == b"kept"
+
+
+def test_an_empty_version_id_sets_no_condition_key(node, raw):
+    version = create_versioned_key(raw, "conditions")
+    statement = {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::conditions/*",
+        "Condition": {"Null": {"s3:VersionId": "false"}},
+    }  # fmt: skip
+    policy = {"Version": "2012-10-17", "Statement": [statement]}
+    raw.send("", "PUT /conditions?policy", body=json.dumps(policy))
+    guest, path = node.server.guest_key, "/conditions/key?versionId="
+    with node.server.guest_allowed("s3:*"):
+        assert raw.attempt(f"DELETE {path}{version}", keys=guest).outcome == "403 AccessDenied"
+        assert raw.send("", f"DELETE {path}", keys=guest).headers["x-amz-delete-marker"] == "true"
+
+
+@pytest.mark.parametrize(
+    "query", ["versionId=%s&versionId=", "versionId=&versionId=%s", "versionId=%ff"]
+)
+def test_an_unclear_version_id_is_not_taken_for_an_empty_one(node, raw, query):
+    bucket = node.new_name()
+    version = create_versioned_key(raw, bucket)
+    assert raw.attempt(f"DELETE /{bucket}/key?{query.replace('%s', version)}").status == 400
+    assert raw.send("", f"GET /{bucket}/key").body == b"kept"
 
 
 def test_sosapi_objects_are_authorized_like_others(raw, bucket):

@@ -38,8 +38,8 @@ class FakeRestarts:
 
 
 class MinioAdminServer(Console):
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, *, minio_compatible: bool = False) -> None:
+        super().__init__(minio_compatible=minio_compatible)
         self.restarts = FakeRestarts()
         self.is_stopping = False
         identity = self.identities.identity(1)
@@ -60,7 +60,7 @@ class MinioAdminServer(Console):
             region=REGION,
             s3=self.s3.local_client,
             is_stopping=lambda: self.is_stopping,
-            minio_compatible=False,
+            minio_compatible=minio_compatible,
         )
         rng = SeededRng()
         api = MinioAdminApi(
@@ -82,9 +82,10 @@ class MinioAdminServer(Console):
         *,
         who: tuple[str, str] = ROOT,
         sealed: bool = False,
+        region: str = "",
         **query: str | list[str],
     ) -> httpx.Response:
-        """Sends a request that is signed for an empty region. `sealed` encrypts its body."""
+        """Sends a request that is signed for `region`. `sealed` encrypts its body."""
         data = (
             body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
         )
@@ -98,7 +99,9 @@ class MinioAdminServer(Console):
         target = PREFIX.decode() + path
         digest = hashlib.sha256(data).hexdigest()
         headers = {"host": HOST}
-        headers |= sign_headers(method, target, pairs, headers, *who, "", self.clock.now(), digest)
+        headers |= sign_headers(
+            method, target, pairs, headers, *who, region, self.clock.now(), digest
+        )
         transport = httpx.ASGITransport(self.s3, raise_app_exceptions=False)
         async with httpx.AsyncClient(transport=transport, base_url=f"http://{HOST}") as client:
             url = f"{target}?{encode_pairs(pairs)}" if pairs else target

@@ -39,6 +39,13 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
             "x-amz-delete-marker=true; x-amz-version-id=*",
         ),
     },
+    "a `versionId` that is repeated or only spaces": {
+        "GET /blank/key?versionId=%20": ("200", "400 InvalidArgument"),
+        "GET /blank/key?versionId=&versionId=": ("200", "400 InvalidArgument"),
+    },
+    "a presigned URL with a lifetime of 0, dated up to 15 minutes ahead": {
+        "presign for 0 s, dated +60 s": ("200", "403 AccessDenied"),
+    },
     "a range that ends before it starts": {"get the range 4-2": ("416 InvalidRange", "200")},
     "forced deletion of a missing bucket": {"force a missing bucket": ("204", "404 NoSuchBucket")},
     "forced deletion of `a/`": {"head a after forcing a/": ("404", "200")},
@@ -116,6 +123,8 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
         "list buckets": ("", "Buckets/Bucket/BucketRegion=us-east-1"),
         "list default checksums": ("value=", "value=CRC64NVME"),
         "get the null version": ("", "x-amz-version-id=*"),
+        "GET /blank/key?tagging&versionId=": ("", "x-amz-version-id=*"),
+        "PUT /blank/copy?versionId=": ("", "x-amz-copy-source-version-id=*"),
         "get a copy": ("", "expires=Sun, 01 Jan 2090 00:00:00 GMT"),
     },
 }

@@ -9,6 +9,9 @@ import json
 import tarfile
 import zipfile
 import zlib
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from unittest import mock
 from urllib.parse import quote, urlencode
 
 from tests.interop.request_recorder import Recorder, Response
@@ -258,6 +261,71 @@ def versions(s3: Recorder) -> None:
     s3.send("bypass governance", f"DELETE /locked/key?versionId={locked}", bypass)
 
 
+def empty_version_ids(s3: Recorder) -> None:
+    """minio-java 9 adds an empty versionId to presigned URLs."""
+
+    def send(line: str, *more: object, **options: Any) -> None:
+        s3.send(f"{line} {options or ''}".strip(), line, *more, **options)
+
+    s3.send("", "PUT /blank", {"x-amz-bucket-object-lock-enabled": "true"})
+    s3.send("", "PUT /blank/key", body="one")
+    for signer, body in (("presigned", ""), ("v4", "two")):  # botocore cannot presign a body
+        send("PUT /blank/key?versionId=", {}, body, signer=signer)
+        send("GET /blank/key?versionId=", signer=signer)
+        send("HEAD /blank/key?versionId=", signer=signer)
+    send("GET /blank/key?versionId")
+    send("GET /blank/key?versionId=%20")
+    send("GET /blank/key?versionId=&versionId=")
+    send("GET /blank/key?attributes&versionId=", {"x-amz-object-attributes": "ETag"})
+    send("GET /blank/key?acl&versionId=", status_only=True)
+    until_2090 = "<Mode>GOVERNANCE</Mode><RetainUntilDate>2090-01-01T00:00:00Z</RetainUntilDate>"
+    documents = {
+        "tagging": _TAGS,
+        "retention": f"<Retention>{until_2090}</Retention>",
+        "legal-hold": "<LegalHold><Status>ON</Status></LegalHold>",
+    }
+    for name, document in documents.items():
+        send(f"PUT /blank/key?{name}&versionId=", {}, document)
+        send(f"GET /blank/key?{name}&versionId=")
+    send("DELETE /blank/key?tagging&versionId=")
+    source = {"x-amz-copy-source": "/blank/key?versionId="}
+    send("PUT /blank/copy?versionId=", source)
+    upload = s3.send("", "POST /blank/parts?uploads&versionId=").text("UploadId")
+    s3.send("", f"PUT /blank/parts?partNumber=1&uploadId={upload}&versionId=", source)
+    s3.send("", f"DELETE /blank/parts?uploadId={upload}&versionId=")
+    send("DELETE /blank/key?versionId=")
+    entry = "<Delete><Object><Key>copy</Key><VersionId></VersionId></Object></Delete>"
+    s3.send("delete several with an empty version id", "POST /blank?delete", body=entry)
+    for query in (
+        "key-marker=&version-id-marker=",
+        "key-marker=copy&version-id-marker=",
+        "versionId=",
+    ):
+        listed = s3.send("", f"GET /blank?versions&{query}").body
+        counts = listed.count(b"<Version>"), listed.count(b"<DeleteMarker>")
+        s3.note(f"versions and delete markers with {query}", counts)
+
+
+def lifetimes(s3: Recorder) -> None:
+    s3.send("", "PUT /lifetimes")
+    s3.send("", "PUT /lifetimes/key", body="x")
+    for ahead_s in (-5, 60):
+        date = datetime.now(UTC) + timedelta(seconds=ahead_s)
+        with mock.patch("botocore.auth.get_current_datetime", return_value=date):
+            for seconds in (-1, 0, 604_800, 604_801, 10**20):
+                name = f"presign for {seconds} s, dated {ahead_s:+} s"
+                s3.send(name, "GET /lifetimes/key", signer="presigned", lifetime_s=seconds)
+
+
+def admin_regions(s3: Recorder) -> None:
+    for region in ("", "us-east-1", "eu-west-1", "auto"):
+        for path in ("v3/info", "v2/info"):
+            line = f"GET /minio/admin/{path}"
+            s3.send(f"{line} for '{region}'", line, region=region, status_only=True)
+        line, keys = "GET /minio/admin/v3/info", (s3.keys[0], "wrong")
+        s3.send(f"{line} for '{region}' with a wrong secret", line, region=region, keys=keys)
+
+
 def lifecycle(s3: Recorder) -> None:
     s3.send("", "PUT /rules")
     expire, everything = "<Expiration><Days>9</Days></Expiration>", "<Filter></Filter>"
@@ -462,4 +530,5 @@ def veeam(s3: Recorder) -> None:
 SCENARIOS = (
     *(buckets, objects, ranges_and_conditions, listings, multipart_uploads, versions, lifecycle),
     *(signatures, storage_classes, acls, cors, temporary_credentials, veeam),
+    *(empty_version_ids, lifetimes, admin_regions),
 )

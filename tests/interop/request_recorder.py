@@ -72,6 +72,7 @@ class Recorder:
         region: str = "us-east-1",
         keys: Sequence[str] = (),
         removed: str = "",
+        lifetime_s: int = 3600,
     ) -> Response:
         """Sends `line`, which is a method and a path.
 
@@ -82,7 +83,7 @@ class Recorder:
         request = AWSRequest(method, self.url + path, dict(headers or {}), data)
         if data.startswith(b"<") and "Content-MD5" not in request.headers:
             request.headers["Content-MD5"] = base64.b64encode(hashlib.md5(data).digest()).decode()
-        _sign(request, signer, Credentials(*(keys or self.keys)), region)
+        _sign(request, signer, Credentials(*(keys or self.keys)), region, lifetime_s)
         if (
             body is not None
             and method in ("PUT", "POST")
@@ -110,11 +111,13 @@ class Recorder:
         self.summaries[name] = {"value": str(value)}
 
 
-def _sign(request: AWSRequest, signer: str, credentials: Credentials, region: str) -> None:
+def _sign(
+    request: AWSRequest, signer: str, credentials: Credentials, region: str, lifetime_s: int
+) -> None:
     signers = {
         "v4": lambda: S3SigV4Auth(credentials, "s3", region),
         "v2": lambda: HmacV1Auth(credentials),
-        "presigned": lambda: S3SigV4QueryAuth(credentials, "s3", region),
+        "presigned": lambda: S3SigV4QueryAuth(credentials, "s3", region, lifetime_s),
         "sts": lambda: SigV4Auth(credentials, "sts", region),
     }
     if signer != "anonymous":

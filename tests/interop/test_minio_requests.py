@@ -11,7 +11,14 @@ from tests.compat.minio_sdks.differences import SDK_DIFFERENCES
 from tests.interop import minio_extensions
 from tests.interop.migration_api import MigrationApi
 from tests.interop.minio_differences import DIFFERENCES
-from tests.interop.minio_requests import SCENARIOS, SOSAPI, USER, assume_role, session_keys
+from tests.interop.minio_requests import (
+    SCENARIOS,
+    SOSAPI,
+    USER,
+    admin_regions,
+    assume_role,
+    session_keys,
+)
 from tests.interop.request_recorder import Recorder, describe_difference
 from tests.servers import holdfast, minio
 from tests.servers.process import ROOT, until
@@ -62,6 +69,29 @@ def test_the_manual_lists_exactly_the_known_differences():
     )
     topics = set(re.findall(r"^\| (.+?) \|", section, re.MULTILINE)) - {"request", "---"}
     assert topics == DIFFERENCES.keys() | SDK_DIFFERENCES.keys()
+
+
+def test_a_configured_region_does_not_apply_to_admin_requests(servers):
+    old = minio.Minio(servers, region="eu-west-1")
+    new = holdfast.Holdfast(servers, HOLDFAST_COMPATIBILITY="minio", HOLDFAST_REGION="eu-west-1")
+    theirs = Recorder(old.url, (minio.USER, minio.PASSWORD))
+    ours = Recorder(new.url, (holdfast.USER, holdfast.PASSWORD))
+    for recorder in (theirs, ours):
+        admin_regions(recorder)
+        recorder.send("an S3 request for another region", "GET /bucket/key", region="auto")
+    assert ours.summaries == theirs.summaries
+
+
+def test_a_bucket_named_minio_keeps_its_keys(new):
+    s3, path = Recorder(new.url, (holdfast.USER, holdfast.PASSWORD)), "/minio/admin/v3/info"
+    s3.send("", "PUT /minio")
+    s3.send("", f"PUT {path}", body="mine")
+    assert s3.send("", f"GET {path}").body == b"mine"
+    assert b'"servers"' in s3.send("", f"GET {path}", region="").body
+    s3.send("", f"DELETE {path}")
+    assert s3.attempt(f"GET {path}").outcome == "404 NoSuchKey"
+    s3.send("", "DELETE /minio")
+    until("the admin API", lambda: b'"servers"' in s3.attempt(f"GET {path}").body)
 
 
 def test_capacity_is_that_of_the_drives_or_the_quota(new):

@@ -159,7 +159,7 @@ def routed(
         raw_query=query.encode(),
         header_list=[(b"host", b"h"), *headers],
         receive=_nothing,
-        services=SimpleNamespace(store=None),
+        services=SimpleNamespace(store=None, minio_compatible=False),
         request_id="",
         client_ip="",
         scheme="http",

@@ -50,7 +50,8 @@ from node.services.identity.callers import SigningScope
 from node.services.identity.service import IdentityService
 
 _POLICY = ADMIN["query"]
-_SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
+# MinIO ignores the region of an admin request, even if it has one configured.
+_SCOPE = SigningScope(services=("s3",), regions=frozenset({""}), any_region=True)
 _UNKNOWN = "Unknown"
 
 

@@ -28,6 +28,7 @@ from node.api.s3.routing import Router, bucket_from_host
 from node.api.s3.types import S3Services
 from node.base import limits
 from node.base.config.settings import Settings
+from node.base.errors import HoldfastError, NoSuchBucket
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.memory_budget import split_memory_limit
 from node.runtime.guard.policy import S3_OPERATIONS
@@ -67,6 +68,12 @@ class SharedPortApi(Protocol):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
 
 
+class MinioAdminPort(SharedPortApi, Protocol):
+    """MinIO's admin API, whose paths are also keys of a bucket named "minio"."""
+
+    def may_handle(self, scope: Scope) -> bool: ...
+
+
 class S3App(FastAPI):
     """Serves the health and metrics paths as routes, and passes everything else to `pipeline` or a SharedPortApi."""
 
@@ -78,7 +85,7 @@ class S3App(FastAPI):
         metrics: RequestMetrics,
         domains: tuple[str, ...],
         query: SharedPortApi | None,
-        madmin: SharedPortApi | None,
+        madmin: MinioAdminPort | None,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
@@ -120,7 +127,11 @@ class S3App(FastAPI):
 
     def would_reject_upload(self, scope: Scope) -> bool:
         """Returns whether the server may reject the upload without awaiting anything, which middleware might do."""
-        return not self.user_middleware and self.pipeline.would_reject_upload(scope)
+        return (
+            not self.user_middleware
+            and self.pipeline.would_reject_upload(scope)
+            and self._choose_api(scope) is self.pipeline  # the other APIs await too
+        )
 
     async def _dispatch_after_middleware(self, scope: Scope, receive: Receive, send: Send) -> None:
         if adapter := scope.get(ADAPTER):
@@ -133,9 +144,30 @@ class S3App(FastAPI):
             for api in (self.query, self.madmin):
                 if api and api.handles(scope) and not self._is_virtual_hosted(scope):
                     return api
+            if (
+                self.services.minio_compatible
+                and self.madmin
+                and self.madmin.may_handle(scope)
+                and not self._is_virtual_hosted(scope)
+            ):
+                return partial(self._serve_bucket_or_admin_call, self.madmin)
         elif scope["raw_path"] == RAW_PATH and self.standby_link and is_link_request(scope):
             return self.standby_link
         return self.pipeline
+
+    async def _serve_bucket_or_admin_call(
+        self, admin: App, scope: Scope, receive: Receive, send: Send
+    ) -> None:
+        """MinIO reserves the bucket name "minio". Holdfast does not, so an existing bucket keeps its keys."""
+        api: App = self.pipeline
+        deadline = self.services.clock.monotonic() + limits.OPEN_TIMEOUT_S
+        try:
+            await self.services.store.get_cached_bucket("minio", deadline=deadline)
+        except NoSuchBucket:
+            api = admin
+        except HoldfastError:
+            pass  # the bucket may exist, and an upload to it must never run as an admin call
+        await api(scope, receive, send)
 
     async def _serve_metrics(self, request: Request) -> Response:
         if "list" in request.query_params:
@@ -199,7 +231,7 @@ def create_app(
     trace: RingBuffer[TracedRequest] | None = None,
     request_bytes: int | None = None,
     query: SharedPortApi | None = None,
-    madmin: SharedPortApi | None = None,
+    madmin: MinioAdminPort | None = None,
     write_gate: Callable[[], WriteGate | None] = lambda: None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.

@@ -150,6 +150,10 @@ class Router:
         invalid: Mapping[str, CodedError] = {}
         if request.raw_query:
             request.query, invalid = parse_query(request.raw_query)
+            # minio-java 9 presigns with an empty versionId, which MinIO ignores. It is removed here, so that
+            # authorization and the handler both see a request without a version.
+            if request.query.get("versionId") == "" and request.services.minio_compatible:
+                del request.query["versionId"]
             if "X-Amz-Signature" in request.query:
                 if not _SIGNATURE.issuperset(request.query):
                     _copy_presigned_query_to_headers(request.query, request.headers)

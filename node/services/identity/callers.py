@@ -65,6 +65,7 @@ class SigningScope:
     services: tuple[str, ...]
     regions: frozenset[str] = frozenset()
     sigv2_header: bool = False  # Signature Version 2 is accepted in the Authorization header
+    any_region: bool = False  # even if the cluster requires its own
 
 
 S3 = SigningScope(services=("s3",))

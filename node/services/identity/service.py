@@ -139,7 +139,7 @@ class IdentityService:
             parts,
             credential.secret,
             now_s=self._clock.now(),
-            region=region if auth.region == region else self._region_to_verify(auth),
+            region=region if auth.region == region else self._region_to_verify(auth, scope),
             service=service,
             payload_sha256=payload_sha256,
         )
@@ -160,8 +160,10 @@ class IdentityService:
         self._record_key_use(credential, S3.services[0], self._region)
         return AuthenticatedRequest(caller=credential.caller, verification=None, auth=auth), policy
 
-    def _region_to_verify(self, auth: Authentication) -> str:
-        is_accepted = self._any_region and len(auth.region) <= MAX_REGION_CHARACTERS
+    def _region_to_verify(self, auth: Authentication, scope: SigningScope = S3) -> str:
+        is_accepted = (self._any_region or scope.any_region) and len(
+            auth.region
+        ) <= MAX_REGION_CHARACTERS
         return auth.region if is_accepted else self._region
 
     async def get_secret_key(self, auth: Authentication, *, deadline: float) -> str:

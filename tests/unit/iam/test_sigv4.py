@@ -297,6 +297,13 @@ def test_presigned_time_limits() -> None:
     assert refused(presigned_parts(), now_s=NOW_S - 901).message == "Request is not yet valid"
 
 
+@pytest.mark.parametrize("age_s", [-60, 0, 60])
+def test_a_lifetime_of_zero_has_always_expired(age_s: int) -> None:
+    query = PRESIGNED_QUERY.replace("X-Amz-Expires=86400", "X-Amz-Expires=0")
+    error = refused(presigned_parts(query), now_s=NOW_S + age_s)
+    assert (error.code, error.message) == ("AccessDenied", "Request has expired")
+
+
 def test_wrong_region_names_the_right_one() -> None:
     error = refused(PUBLISHED[0], region="eu-1")
     assert error.code == "AuthorizationHeaderMalformed"
@@ -397,7 +404,6 @@ def test_sigv2_header_error_names_sigv2() -> None:
     ("old", "new"),
     [
         ("X-Amz-Expires=86400", "X-Amz-Expires=604801"),
-        ("X-Amz-Expires=86400", "X-Amz-Expires=0"),
         ("X-Amz-Expires=86400", "X-Amz-Expires=-5"),
         ("X-Amz-Expires=86400", "X-Amz-Expires=soon"),
         ("X-Amz-Expires=86400", "X-Amz-Expires=" + "9" * 5000),

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from functools import cache
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -356,6 +357,45 @@ async def test_a_bucket_may_be_called_minio() -> None:
     assert dispatcher.handles(scope(b"/s3"))
     assert not dispatcher.handles(scope(b"us-east-1/s3"))
     assert not dispatcher.handles({"raw_path": path, "headers": []})
+
+
+@pytest.mark.parametrize(("minio_compatible", "status"), [(True, 200), (False, 404)])
+async def test_a_call_signed_for_a_region_needs_minio_mode(
+    minio_compatible: bool, status: int
+) -> None:
+    world = MinioAdminServer(minio_compatible=minio_compatible)
+    assert (await world.ask("GET", "groups", region="us-east-1")).status_code == status
+
+
+async def test_an_upload_is_not_an_admin_call_while_the_bucket_may_exist(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = MinioAdminServer(minio_compatible=True)
+    monkeypatch.setattr(
+        world.store, "get_cached_bucket", AsyncMock(side_effect=Unavailable("no quorum"))
+    )
+    answer = await world.ask("PUT", "add-canned-policy", READ, region="us-east-1", name="p")
+    assert answer.status_code >= 400 and answer.text.startswith("<?xml")
+    assert "p" not in (await world.ask("GET", "list-canned-policies")).json()
+
+
+@pytest.mark.parametrize(
+    ("path", "region", "rejected"),
+    [
+        (b"admin/v3/import-iam", b"", False),
+        (b"admin/v3/import-iam", b"eu", False),
+        (b"key", b"eu", True),
+    ],
+)
+async def test_only_s3_uploads_are_rejected_early(
+    path: bytes, region: bytes, rejected: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An early rejection must not await anything, and the admin API does."""
+    app = MinioAdminServer(minio_compatible=True).s3
+    monkeypatch.setattr(app.pipeline, "would_reject_upload", lambda _scope: True)
+    value = b"AWS4-HMAC-SHA256 Credential=k/20260101/%b/s3/aws4_request, x" % region
+    scope = {"raw_path": b"/minio/" + path, "headers": [(b"authorization", value)]}
+    assert app.would_reject_upload(scope) is rejected
 
 
 @pytest.mark.parametrize("version", ["v2", "v4"])
