@@ -78,6 +78,7 @@ need ip iproute2
 need nft nftables
 need mkfs.ext4 e2fsprogs
 need mkfs.xfs xfsprogs
+need mkfs.btrfs btrfs-progs
 need losetup mount
 need unshare util-linux
 need chromium-headless-shell chromium-headless-shell
@@ -86,6 +87,8 @@ need curl curl
 need gpg gpg
 need gpg-agent gpg-agent
 need s3fs s3fs
+need sftp openssh-client
+need zstd zstd
 need qemu-x86_64 qemu-user
 need systemd-nspawn systemd-container
 

@@ -100,6 +100,8 @@ def _describe_problem(error: Any) -> str:
     if hasattr(error, "possibilities"):
         meant = " or ".join(error.possibilities or ())
         advice = f" Did you mean {meant}?" if meant else ""
+        if error.option_name in ("--ftp", "--sftp"):  # flags of `minio server`
+            advice = " Use a gateway instead (docs/start/alternatives.md)."
         return f"there is no option {error.option_name}.{advice}"
     if found := re.fullmatch(r"Got unexpected extra argument\S* \((.*)\)", error.message, re.S):
         return f"too many arguments: {found[1]}"

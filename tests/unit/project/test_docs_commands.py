@@ -159,10 +159,11 @@ def test_documented_python_modules_and_options_exist() -> None:
 
 
 def test_the_python_examples_run(capsys: pytest.CaptureFixture[str]) -> None:
-    # This one takes its endpoint from the environment. tests/cluster/test_first_guides.py runs it.
-    tutorial = documents.parse_blocks(documents.read_document("docs/start/tutorial.md"))
+    # These take their endpoint from the environment. test_first_guides.py and test_alternatives.py run them.
+    pages = "docs/start/tutorial.md", "docs/start/alternatives.md"
+    guided = documents.parse_blocks("\n".join(map(documents.read_document, pages)))
     with serve_s3(S3TestServer(FakeSettings())) as world:
-        for block in (each for each in blocks("python") if each not in tutorial):
+        for block in (each for each in blocks("python") if each not in guided):
             text = block.text.replace("127.0.0.1:9000", f"127.0.0.1:{world.port}")
             text = text.replace('key_id="..."', f'key_id="{KEY}"')
             text = text.replace('access_key="..."', f'access_key="{ROOT_SECRET}"')

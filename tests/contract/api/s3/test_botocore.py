@@ -771,4 +771,5 @@ def test_unimplemented_operation_is_named_in_error(
         urllib.request.urlopen(ask, timeout=10)
     body = error.value.read().decode()
     assert error.value.code == 501
-    assert f"<Code>NotImplemented</Code><Message>{row.name} is not implemented</Message>" in body
+    end = ". Use a query engine" if row.name == "SelectObjectContent" else "</Message>"
+    assert f"<Code>NotImplemented</Code><Message>{row.name} is not implemented{end}" in body
