@@ -98,7 +98,7 @@ class HttpApps:
         self.console = LazyConsole(self.build_console, core.cpu, self._wait_while_starting)
 
     def _require_engine(self, *, explain: bool = False) -> NodeEngine:
-        if reason := self._node.takeover.not_ready_reason:
+        if reason := self._node.preparing_reason:
             raise NodeNotReady(f"the node is {reason if explain else 'starting'}")
         return self._node.require_engine(explain=explain)
 

@@ -20,6 +20,7 @@ from node.app.capacity_report import run_capacity_report_loop
 from node.app.certificate_monitor import CertificateMonitor
 from node.app.clock.keeper import ClockKeeper
 from node.app.core import NodeNotReady, ProcessCore
+from node.app.default_buckets import DefaultBuckets
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.http_apps import HttpApps
@@ -112,6 +113,7 @@ class Node:
         self.clock_keeper: ClockKeeper | None = None
         self._keeper = DriveKeeper(launch, core)
         self.takeover = TakeoverStart(core, launch.takeover)
+        self._default_buckets = DefaultBuckets(core)
         self.formation = ClusterFormation(
             core,
             lambda: self.maintenance.rollback_check if self.maintenance else None,
@@ -156,6 +158,11 @@ class Node:
             cause = build_health_snapshot(self).not_ready_reason if explain else ""
             raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
+
+    @property
+    def preparing_reason(self) -> str:
+        """Why clients must wait although the engine runs, or ""."""
+        return self.takeover.not_ready_reason or self._default_buckets.not_ready_reason
 
     def _is_drive_needed(self, drive_id: str) -> bool:
         engine, layout = self.engine, self.formation.bootstrap.cluster
@@ -251,8 +258,8 @@ class Node:
         )
         self.engine, self.maintenance = engine, maintenance
         core.inbound.handlers |= engine.rpc_handlers
-        is_importing = bool(self.takeover.not_ready_reason)
-        if not is_importing:
+        is_preparing = bool(self.preparing_reason)
+        if not is_preparing:
             self._workers.attach(engine)
 
         def apply_format(cluster: ClusterLayout, drives: tuple[DriveClassification, ...]) -> None:
@@ -286,8 +293,10 @@ class Node:
         core.spawn(self.clock_keeper.start())
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))
         await self.takeover.run(engine, self.apps.s3.services)
-        if is_importing:  # the workers serve clients as soon as they are attached
+        await self._default_buckets.create_before_serving(engine)
+        if is_preparing:  # the workers serve clients as soon as they are attached
             self._workers.attach(engine)
+        core.spawn(self._default_buckets.create(engine))
         core.log.info(
             "node serving",
             cluster_id=cluster.cluster_id,

@@ -117,6 +117,7 @@ class FakeSettings:
     lifecycle_day_s: float = 86400.0
     trusted_proxies: tuple[str, ...] = ()
     memory_limit_bytes: int = 512 << 20
+    serves_proxied_metrics: bool = True
 
 
 class ShiftedClock(SystemClock):

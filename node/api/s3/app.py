@@ -47,6 +47,7 @@ METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 _MAX_RENDERING_WAIT_S = 0.5
 _OF_MINIO = b"/minio/"
+_PROXY_HEADERS = ("x-forwarded-for", "forwarded")
 _READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
 
@@ -86,6 +87,8 @@ class S3App(FastAPI):
         domains: tuple[str, ...],
         query: SharedPortApi | None,
         madmin: MinioAdminPort | None,
+        *,
+        serves_proxied_metrics: bool,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
@@ -95,6 +98,7 @@ class S3App(FastAPI):
         self.query, self.madmin = query, madmin
         self.standby_link: App | None = None  # serves the calls of a primary or standby
         self._metrics = metrics
+        self._serves_proxied_metrics = serves_proxied_metrics
         # Takes a request and the result of `select_bucket_series`. Only the main process has it.
         self.render_bucket_series: Callable[[Scope, int, str], Awaitable[bytes]] | None = None
         self._rendering: asyncio.Future[bytes] | None = None
@@ -170,6 +174,9 @@ class S3App(FastAPI):
         await api(scope, receive, send)
 
     async def _serve_metrics(self, request: Request) -> Response:
+        if not self._serves_proxied_metrics and any(h in request.headers for h in _PROXY_HEADERS):
+            reason = "metrics are not served through a proxy (HOLDFAST_PROXIED_METRICS)\n"
+            return Response(reason, 403, None, "text/plain")
         if "list" in request.query_params:
             return Response(
                 "the HELP lines of /metrics list the metrics\n", 501, None, "text/plain"
@@ -270,7 +277,16 @@ def create_app(
         services, router, guard, S3_OPERATIONS, metrics, request_bytes, log, trace
     )
     domains = (*settings.domains, website_domain)
-    return S3App(services, pipeline, health, metrics, domains, query, madmin)
+    return S3App(
+        services,
+        pipeline,
+        health,
+        metrics,
+        domains,
+        query,
+        madmin,
+        serves_proxied_metrics=settings.serves_proxied_metrics,
+    )
 
 
 def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:

@@ -25,7 +25,7 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     too_old = tuple(
         f.message for f in node.core.peers.link_failures().values() if f.reason == TOO_OLD
     )
-    not_ready = node.takeover.not_ready_reason
+    not_ready = node.preparing_reason
     if differences:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"

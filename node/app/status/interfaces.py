@@ -41,6 +41,9 @@ class NodeStatusSource(Protocol):
     notifier: AlertNotifier
     certificate_monitor: CertificateMonitor | None
 
+    @property
+    def preparing_reason(self) -> str: ...
+
     def require_engine(self, *, explain: bool = False) -> NodeEngine: ...
 
 

@@ -188,7 +188,8 @@ class DeclaredSettings:
         Scope.EQUAL,
         default="us-east-1",
         minio=("MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"),
-        help="region that clients must sign requests for; any value, even `us-east-1`, refuses other regions",
+        help="region that clients must sign requests for; any value, even `us-east-1`, refuses other regions, "
+        "except in MinIO's admin API",
         if_unset="accepts any region, and reports `us-east-1`",
     )
     minio_compatible: bool = setting(
@@ -212,6 +213,20 @@ class DeclaredSettings:
         name="bucket_metrics",
         default="token",
         help="token or public: whether the metrics that name buckets need a bearer token",
+    )
+    serves_proxied_metrics: bool = setting(
+        parsers.make_switch_parser(allow=True, refuse=False),
+        Scope.INHERITED,
+        name="proxied_metrics",
+        default="allow",
+        help="refuse: a request for metrics gets 403 if a proxy has added X-Forwarded-For or Forwarded",
+    )
+    default_buckets: tuple[tuple[str, str], ...] = setting(
+        parsers.parse_default_buckets,
+        Scope.LOCAL,
+        empty=(),
+        minio=("MINIO_DEFAULT_BUCKETS",),
+        help="buckets that each start creates if they are missing, such as photos,site:download",
     )
     domains: tuple[str, ...] = setting(
         parsers.parse_domains,

@@ -253,7 +253,9 @@ def _report_unsupported(name: str, configured: Collection[str], result: Translat
         if re.fullmatch(protection.names, name) and protection.replaced_by not in configured:
             result.problems.append(f"{name} is not supported: {protection.remedy}")
             return
-    result.warnings.append(f"{name} is not supported and has no effect (docs/minio/README.md)")
+    is_compression = name.startswith("MINIO_COMPRESS")
+    page = "docs/start/alternatives.md" if is_compression else "docs/minio/README.md"
+    result.warnings.append(f"{name} is not supported and has no effect ({page})")
 
 
 def _describe(error: Exception) -> str:

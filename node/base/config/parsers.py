@@ -201,6 +201,12 @@ def parse_names(text: str) -> tuple[str, ...]:
     return tuple(text.replace(",", " ").split())
 
 
+def parse_default_buckets(text: str) -> tuple[tuple[str, str], ...]:
+    """Returns names and permissions. They are checked later, because a mistake must not keep a store from starting."""
+    entries = (entry.partition(":") for entry in re.findall(r"[^\s,;]+", text))
+    return tuple((name, permission.lower() or "private") for name, _, permission in entries)
+
+
 def parse_alert_urls(text: str) -> tuple[Secret, ...]:
     """Checks only the form of the list, because loading Apprise would slow down every start."""
     urls = text.split()

@@ -220,7 +220,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
         ),
     )
     node.core = node.formation = node
-    node.takeover = SimpleNamespace(not_ready_reason="")
+    node.preparing_reason = ""
     answers = HealthChecks(lambda: build_health_snapshot(node))
     assert not answers.check_read_ready()[0] and not answers.check_write_ready()[0]
     linked["b"] = True
