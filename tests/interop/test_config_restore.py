@@ -22,8 +22,8 @@ from node.cli.declare.apply import plan_changes
 from node.cli.declare.config_file import parse_desired_state
 from tests.cluster.dev_cluster import run_cli
 from tests.cluster.snapshots import result_or_code
-from tests.servers.holdfast import PASSWORD, USER, Holdfast
-from tests.servers.process import aws_client
+from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
+from tests.servers.process import aws_client, free_port
 
 SECRET, ARN = "a-long-secret", "arn:aws:iam::000000000000:user/"
 
@@ -278,3 +278,16 @@ def test_a_recreated_key_revives_no_session(target):
     apply(target, {"users": writer("reused")})
     assert old_sessions_work() == (False, False)
     assert log_in()() == (True, True)
+
+
+def test_waiting_for_a_node_ends_with_an_error_and_follows_the_check_of_the_file(tmp_path):
+    settings = ROOT_SETTINGS | {"HOLDFAST_ENDPOINT": f"http://127.0.0.1:{free_port(2)}"}
+    for text, code, message in (
+        ('\ufeff {"buckets": {"photos": {}}}\r\n', 1, "still does not respond after 1 s"),
+        ('{"buckets": {"photos": {"cors": {"CORSRule": null}}}}', 2, "'CORSRule' has null"),
+        ('{"users": {"a": {"enabled": false}, "a": {}}}', 2, "'a' is given twice"),
+        ('{"buckets": ', 2, "line 1 column 13"),
+    ):
+        (tmp_path / "file").write_text(text)
+        done = run_cli(settings, "config", "apply", str(tmp_path / "file"), "--wait-ready", "1s")
+        assert done.returncode == code and message in " ".join(done.stderr.split()), done

@@ -6,6 +6,7 @@ Their order ensures that, wherever a run stops, every right existed before it or
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,8 @@ from node.base.errors import ConfigError
 from node.cli import responses
 from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.archive_import import DryRun
-from node.cli.client import RequestFailed
+from node.cli.arguments import duration_option
+from node.cli.client import RequestFailed, probe_http_status
 from node.cli.declare.bucket_settings import BucketClient, Table, produce_same_xml
 from node.cli.declare.config_file import DeclaredQuota, DesiredState, read_config_file
 from node.cli.declare.identities import PlannedChange, fetch_identities, plan_identity_changes
@@ -27,17 +29,25 @@ from node.cli.terminal_output import print_line
 from node.services.identity.declarations import KINDS
 from node.services.identity.portable_policies import drop_deleted_principals
 
+_POLL_S = 0.5
 _POLICY_LIMITS = {"ownership", "public_access", "request_payment"}  # limit what a policy grants
 _BLOCK_PUBLIC_POLICY = "BlockPublicPolicy"  # refuses new policies, but limits no stored one
 
 
 def apply_config(
     api: AdminApi,
-    file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
+    file: Annotated[Path, typer.Argument(help='TOML or JSON file, or "-" for standard input.')],
     dry_run: DryRun = False,
+    wait_ready: Annotated[
+        int | None,
+        duration_option(help="First wait up to this long until the node accepts writes."),
+    ] = None,
 ) -> None:
     """Create or update the users, policies and buckets in a file. Whatever it does not name is left unchanged."""
-    changes = plan_changes(api, read_config_file(file), file)
+    wanted = read_config_file(file)
+    if wait_ready:
+        _wait_until_writable(api.config.s3, wait_ready)
+    changes = plan_changes(api, wanted, file)
     done, total = 0, sum(len(change.descriptions) for change in changes)
     for change in changes:
         if not dry_run:
@@ -57,6 +67,21 @@ def apply_config(
         print_line("No changes are needed.")
     elif dry_run:
         print_line(f"Dry run: nothing was changed. These {total} steps would be applied.")
+
+
+def _wait_until_writable(endpoint: str, seconds: int) -> None:
+    deadline, is_announced = time.monotonic() + seconds, False
+    while (status := probe_http_status(endpoint, "/health/ready/write")) != 200:
+        if time.monotonic() >= deadline:
+            state = "does not accept writes" if status else "does not respond"
+            raise RequestFailed(
+                f"the node at {endpoint} still {state} after {seconds} s. Nothing was changed: "
+                "look at the node's log, and apply the file again"
+            )
+        if not is_announced:
+            print_line(f"Waiting until {endpoint} accepts writes.", err=True)
+            is_announced = True
+        time.sleep(_POLL_S)
 
 
 def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[PlannedChange]:

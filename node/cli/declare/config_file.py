@@ -1,4 +1,4 @@
-"""Parses and validates the TOML file that declares a cluster's policies, groups, users, access keys and buckets.
+"""Parses and validates the TOML or JSON file that declares a cluster's policies, groups, users, keys and buckets.
 
 Anything that the file omits is left unchanged. Nothing is deleted, except settings that the file declares empty.
 """
@@ -6,6 +6,7 @@ Anything that the file omits is left unchanged. Nothing is deleted, except setti
 from __future__ import annotations
 
 import difflib
+import json
 import re
 import tomllib
 from collections.abc import Iterable
@@ -69,7 +70,7 @@ def read_config_file(path: Path) -> DesiredState:
     """Reads the file, or standard input for "-". Raises ConfigError with the location of the problem."""
     try:
         text = text_files.read_stdin() if str(path) == "-" else text_files.read(path)
-        tables = tomllib.loads(text)
+        tables = _decode(text)
         if not tables:
             raise ValueError("the file is empty; the export that wrote it may have failed")
         return parse_desired_state(tables)
@@ -77,6 +78,27 @@ def read_config_file(path: Path) -> DesiredState:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from error
+
+
+def _decode(text: str) -> Table:
+    if not text.lstrip().startswith("{"):  # no TOML file begins with a brace
+        return tomllib.loads(text)
+    tables: Table = json.loads(text, object_pairs_hook=_build_table)
+    return tables
+
+
+def _build_table(pairs: list[tuple[str, Any]]) -> Table:
+    """Refuses what TOML cannot express: a repeated key would hide a value, and null has no clear meaning."""
+    table: Table = {}
+    for name, value in pairs:
+        if name in table:
+            raise ValueError(f"the key {name!r} is given twice")
+        if value is None or (isinstance(value, list) and None in value):
+            raise ValueError(
+                f"the key {name!r} has null: omit it, or write {{}} for an empty table"
+            )
+        table[name] = value
+    return table
 
 
 def parse_desired_state(tables: Table) -> DesiredState:
