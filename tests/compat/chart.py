@@ -49,6 +49,8 @@ EVERYTHING = {
     "settings": {"region": "eu-west-1"},
     "extraEnv": [{"name": "HOLDFAST_LOG_LEVEL", "value": "debug"}],
     "antiAffinity": "preferred",
+    "ingress": {"enabled": True, "host": "s3.example.com", "className": "public"},
+    "declare": {"buckets": {"photos": {}}},
 }
 TOPOLOGIES: dict[str, dict[str, Any]] = {
     "defaults": {},

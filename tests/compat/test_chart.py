@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import shlex
 import shutil
@@ -106,6 +107,42 @@ def test_added_node_extends_its_pool_and_changes_no_other_pod(
         assert ("m4" in str(volume["spec"]["nodeAffinity"])) == (pod in volume["metadata"]["name"])
 
 
+def test_settings_of_every_yaml_type_reach_the_node(tmp_path: Path) -> None:
+    provider = {"config_url": "https://id.example.com/c", "client_id": "s3"}
+    given = {
+        "event_queue_limit": 5_000_000,
+        "direct_io": False,  # YAML reads `off` so
+        "domain": ["a.example.com", "b.example.com"],
+        "openid_providers": {"work": provider},
+        "region": None,
+    }
+    settings = settings_of(*pods(render({"settings": given})).popitem(), tmp_path)
+    assert (settings.event_queue_limit, settings.direct_io) == (5_000_000, False)
+    assert settings.domains == ("a.example.com", "b.example.com") and settings.any_region
+    assert list(settings.openid_providers) == ["work"]
+
+
+def test_public_hosts_set_the_urls_unless_the_values_do(tmp_path: Path) -> None:
+    hosts = {"enabled": True, "host": "s3.example.com", "consoleHost": "ui.example.com"}
+    route = hosts | {"tls": False, "parentRefs": [{"name": "public"}]}
+    own = {
+        "settings": {"s3_url": "https://s3.example.com:8443"},
+        "extraEnv": [{"name": "HOLDFAST_CONSOLE_URL", "value": "https://example.com/ui"}],
+    }
+    for values, *urls in (
+        ({}, None, None),
+        ({"ingress": hosts}, "https://s3.example.com", "https://ui.example.com"),
+        ({"httpRoute": route}, "http://s3.example.com", "http://ui.example.com"),
+        ({"ingress": hosts | {"consoleHost": ""}}, "https://s3.example.com", None),
+        ({"ingress": hosts, **own}, "https://s3.example.com:8443", "https://example.com/ui"),
+    ):
+        pod, container = pods(render(values)).popitem()
+        settings = settings_of(pod, container, tmp_path)
+        assert [settings.s3_url, settings.console_url] == urls
+        assert settings.serves_proxied_metrics == (not values)
+        assert len({each["name"] for each in container["env"]}) == len(container["env"])
+
+
 def test_the_chart_has_the_version_of_the_program() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
@@ -120,6 +157,17 @@ def test_invalid_values_are_named() -> None:
         ({"pools": [{**LOCAL, "addedNodes": 1}]}, "as many `hosts`"),
         ({"pools": [{**SITES, "addedNodes": 1}]}, "in one of its `sites`"),
         ({"antiAffinity": "no"}, "antiAffinity"),
+        ({"enabled": False}, "add `condition: holdfast.enabled`"),
+        ({"single": {"existingClaim": "minio"}}, "without `single.enabled: true`"),
+        ({"single": {"enabled": True}, "parity": 1}, "remove `parity`"),
+        ({"secrets": {"userKey": "rootUser"}}, "keys of `secrets.existing`"),
+        ({"ingress": {"enabled": True}}, "needs `host`"),
+        ({"ingress": {"enabled": True, "host": "https://s3.example.com"}}, "/ingress/host"),
+        ({"ingress": {"enabled": True, "host": "s3", "consoleHost": "s3"}}, "must differ"),
+        ({"ingress": {"tls": False, "tlsSecret": "tls"}}, "no effect with `tls: false`"),
+        ({"httpRoute": {"enabled": True, "host": "s3"}}, "needs `parentRefs`"),
+        ({"declare": {"bucket": {"photos": {}}}}, "'bucket' not allowed"),
+        ({"declare": {"users": {"u": {"keys": [{"id": "k", "secret_file": "f"}]}}}}, "either"),
         ({"pools": [LOCAL, LOCAL]}, "share the StatefulSet holdfast-local"),
         ({"removedPools": ["pool0"]}, "both `pools` and `removedPools`"),
         ({"extraVolumes": [{"name": "disk1", "emptyDir": {}}]}, "disk1 is already in use"),
@@ -199,7 +247,7 @@ def test_documented_examples_render() -> None:
                 left_out = ("--create-namespace", "--values", "values.yaml")
                 assert run_helm("template", *(each for each in words if each not in left_out))
                 found += 1
-    assert found == 3
+    assert found == 5
 
 
 class Pods:
@@ -251,6 +299,19 @@ class Pods:
                 [program, *words[1:]], env=environ, stdout=log, stderr=log
             )
 
+    def start_declare_job(self, documents: list[Document], pod: str) -> subprocess.Popen[bytes]:
+        """The Service leads to `pod`."""
+        secret, job = (each for each in documents if "-declare-" in each["metadata"]["name"])
+        for name, content in secret["data"].items():
+            (self.directory / name).write_bytes(base64.b64decode(content))
+        (container,) = job["spec"]["template"]["spec"]["containers"]
+        words = [*container["command"], *container["args"]]
+        words = [each.replace("/etc/holdfast/declare", str(self.directory)) for each in words]
+        names = {"PATH", *(each["name"] for each in container["env"])}
+        environ = {name: value for name, value in self.environment(pod).items() if name in names}
+        self.processes["job"] = subprocess.Popen(words, env=environ, stdout=subprocess.PIPE)
+        return self.processes["job"]
+
     def probe(self, pod: str, name: str) -> bool:
         probe = self.containers[pod][name]["httpGet"]
         assert probe["port"] == "s3"
@@ -280,9 +341,11 @@ class Pods:
 @pytest.mark.timeout(400)
 def test_pods_form_a_cluster_and_stop_only_when_safe(tmp_path: Path) -> None:
     pool = {"name": "pool0", "nodes": 3, "drives": 1, "size": "1Ti"}
-    world = Pods(render({"pools": [pool]}), tmp_path)
+    documents = render({"pools": [pool], "declare": {"buckets": {"photos": {"quota": "1GiB"}}}})
+    world = Pods(documents, tmp_path)
     first, second, third = world.containers
     try:
+        job = world.start_declare_job(documents, first)
         world.start(first)
         world.until(first, "startupProbe")
         assert world.probe(first, "livenessProbe") and not world.probe(first, "readinessProbe")
@@ -290,6 +353,9 @@ def test_pods_form_a_cluster_and_stop_only_when_safe(tmp_path: Path) -> None:
             world.start(pod)
         for pod in world.containers:
             world.until(pod, "readinessProbe")
+        assert (
+            job.communicate(timeout=90)[0] == b"create bucket photos\nset quota of bucket photos\n"
+        )
         assert world.hook(third).wait(90) == 0
         assert world.processes.pop(third).wait(30) == 0
         assert world.probe(first, "readinessProbe") and world.probe(second, "readinessProbe")

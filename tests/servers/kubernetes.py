@@ -1,6 +1,6 @@
 """A real Kubernetes control plane: etcd, the API server and its controllers.
 
-There is no kubelet, so pods are admitted and stay pending.
+Pods are admitted and stay pending, unless tests.servers.kubelet runs them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from tests.servers.process import Response, Servers, find_program, free_port, re
 
 _CONTROLLERS = (
     "statefulset,job,serviceaccount,garbagecollector,disruption,clusterrole-aggregation,"
-    "pv-protection,pvc-protection"
+    "pv-protection,pvc-protection,deployment,replicaset"
 )
 # Where the API has the kinds that are not both in its core group and in a namespace.
 _PATHS = {
@@ -135,6 +135,15 @@ class Kubernetes:
         assert response.status == 200, response.body
         return {item["metadata"]["name"]: item for item in json.loads(response.body)["items"]}
 
-    def _request(self, path: str) -> Response:
-        admin = {"Authorization": f"Bearer {self.token}"}
-        return request("GET", f"{self.url}/{path}", None, admin, self.servers.tls.ca)
+    def patch_status(self, kind: str, namespace: str, name: str, status: dict[str, Any]) -> None:
+        """Does nothing if the object has been deleted meanwhile."""
+        path = f"api/v1/namespaces/{namespace}/{kind}/{name}/status"
+        response = self._request(path, "PATCH", json.dumps({"status": status}))
+        assert response.status in (200, 404), response.body
+
+    def _request(self, path: str, method: str = "GET", body: str | None = None) -> Response:
+        headers = {
+            "Authorization": f"Bearer {self.token}",
+            "Content-Type": "application/merge-patch+json",
+        }
+        return request(method, f"{self.url}/{path}", body, headers, self.servers.tls.ca)

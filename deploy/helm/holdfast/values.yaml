@@ -1,10 +1,21 @@
-# See docs/deploy/kubernetes.md for details.
+# See docs/deploy/kubernetes.md for details, and docs/deploy/bundled-chart.md for use in another chart, which may also set
+# `enabled` for the condition of its dependency.
+
+fullnameOverride: "" # the name of the Service, and the start of all other names; default: RELEASE-holdfast
 
 image:
   repository: holdfast # build it with `docker build .` and push it to your registry
   tag: "" # default: the chart's appVersion
   pullPolicy: IfNotPresent
   pullSecrets: [] # for example [{name: registry}]
+
+# One pod with one volume, in place of `pools`. It has no redundancy, and is started the MinIO way.
+single:
+  enabled: false
+  existingClaim: "" # may hold MinIO's data. If empty, the chart creates a claim and never deletes it
+  subPath: "" # the folder of the claim that holds the data
+  size: 10Gi
+  storageClass: "" # default: the Kubernetes cluster's default class
 
 # The cluster's storage. A pool's name, nodes and drives cannot change after installation. To expand the cluster,
 # raise `addedNodes`, or append a pool and run `holdfast pool add`.
@@ -34,10 +45,18 @@ memoryLimit: 512MiB
 settings: {} # other settings by lowercase name, for example {region: eu-west-1}
 extraEnv: [] # for example [{name: HOLDFAST_WEBHOOKS, valueFrom: {secretKeyRef: {name: hooks, key: all}}}]
 
+# Policies, groups, users and buckets that a Job creates or updates, as in docs/buckets/declare.md. For example:
+#   buckets: {photos: {quota: 500GiB}}
+#   users: {camera: {policies: [readwrite], keys: [{id: camera, secret_from: {name: camera, key: secret-key}}]}}
+declare: {}
+
 secrets:
   # A Secret with root-user, root-password and cluster-secret (and cluster-secret-previous during rotation).
   # If empty, the chart creates one with random values at installation and never deletes it.
+  # For a single pod, cluster-secret is optional, and is read only from an existing Secret.
   existing: ""
+  userKey: "" # in place of root-user, such as rootUser for the Secret of MinIO's own chart
+  passwordKey: "" # in place of root-password
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. Enables TLS for S3, the console and traffic between nodes.
@@ -48,6 +67,24 @@ tls:
 
 service:
   type: ClusterIP
+  annotations: {}
+
+# Either publishes S3 at `host`, and the console at `consoleHost` if that is set. They also set s3_url, console_url and
+# proxied_metrics, unless `settings` does.
+ingress:
+  enabled: false
+  host: "" # for example s3.example.com
+  consoleHost: ""
+  tls: true # false: plain HTTP
+  tlsSecret: "" # with a certificate for both hosts; default: the controller's
+  className: ""
+  annotations: {}
+httpRoute:
+  enabled: false
+  host: ""
+  consoleHost: ""
+  tls: true # whether the Gateway's listener uses HTTPS
+  parentRefs: [] # for example [{name: public, namespace: gateways}]
   annotations: {}
 
 disruptionBudget: true # allows evicting one node at a time, or none if writes need every node

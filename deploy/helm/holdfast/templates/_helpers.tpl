@@ -1,10 +1,17 @@
 {{- define "holdfast.fullname" -}}
-{{- if contains .Chart.Name .Release.Name }}{{ .Release.Name | trunc 30 | trimSuffix "-" }}
+{{- if .Values.fullnameOverride }}{{ .Values.fullnameOverride }}
+{{- else if contains .Chart.Name .Release.Name }}{{ .Release.Name | trunc 30 | trimSuffix "-" }}
 {{- else }}{{ printf "%s-%s" .Release.Name .Chart.Name | trunc 30 | trimSuffix "-" }}{{ end }}
 {{- end }}
 
+{{- /* "yes" for one pod in place of the pools. The parentheses allow for `helm upgrade --reuse-values`. */}}
+{{- define "holdfast.isSingle" -}}
+{{- if (.Values.single).enabled }}yes{{ end }}
+{{- end }}
+
+{{- /* The chart's name is its alias in a parent chart, so the single pods of one release differ in this label. */}}
 {{- define "holdfast.selector" -}}
-app.kubernetes.io/name: holdfast
+app.kubernetes.io/name: {{ include "holdfast.isSingle" . | empty | ternary "holdfast" (printf "%s-single" .Chart.Name) }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
@@ -21,7 +28,20 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- define "holdfast.secrets" -}}
-{{ .Values.secrets.existing | default (printf "%s-secrets" (include "holdfast.fullname" .)) }}
+{{ tpl (.Values.secrets.existing | default "") . | default (printf "%s-secrets" (include "holdfast.fullname" .)) }}
+{{- end }}
+
+{{- define "holdfast.userKey" -}}
+{{ .Values.secrets.userKey | default "root-user" }}
+{{- end }}
+
+{{- define "holdfast.passwordKey" -}}
+{{ .Values.secrets.passwordKey | default "root-password" }}
+{{- end }}
+
+{{- /* The name of the single pod's PersistentVolumeClaim. */}}
+{{- define "holdfast.claim" -}}
+{{ tpl (.Values.single.existingClaim | default "") . | default (printf "%s-data" (include "holdfast.fullname" .)) }}
 {{- end }}
 
 {{- /* The name of the TLS Secret, or empty without TLS. */}}
@@ -34,14 +54,33 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ include "holdfast.certificate" . | empty | ternary "http" "https" }}
 {{- end }}
 
+{{- /* The S3 URL inside the Kubernetes cluster. Parent charts use it too. */}}
+{{- define "holdfast.endpoint" -}}
+{{ include "holdfast.scheme" . }}://{{ include "holdfast.fullname" . }}.{{ .Release.Namespace }}.svc:9000
+{{- end }}
+
+{{- /* The settings for the public hosts, of the Ingress if there are both. JSON. */}}
+{{- define "holdfast.publicSettings" -}}
+{{- $settings := dict }}
+{{- range list .Values.httpRoute .Values.ingress }}
+{{- if (.).enabled }}
+{{- $scheme := eq (toString .tls) "false" | ternary "http" "https" }}
+{{- $_ := set $settings "proxied_metrics" "refuse" }}
+{{- $_ := set $settings "s3_url" (printf "%s://%s" $scheme .host) }}
+{{- with .consoleHost }}{{ $_ := set $settings "console_url" (printf "%s://%s" $scheme .) }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
 {{- /*
 The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for each site of a pool. Its `addedNodes`
-have another one, which that list omits, so that no other pod changes. JSON.
+have another one, which that list omits, so that no other pod changes. Empty for a single pod. JSON.
 */}}
 {{- define "holdfast.sets" -}}
 {{- $sets := list }}
 {{- $fullname := include "holdfast.fullname" . }}
-{{- range $number, $pool := .Values.pools }}
+{{- range $number, $pool := include "holdfast.isSingle" . | empty | ternary .Values.pools list }}
 {{- $parts := $pool.sites | default (list (dict "nodes" $pool.nodes "addedNodes" $pool.addedNodes "hosts" $pool.hosts)) }}
 {{- if and $pool.sites $pool.addedNodes }}
 {{- fail (printf "pool %s: set `addedNodes` in one of its `sites`" $pool.name) }}
@@ -119,7 +158,7 @@ three nodes and enough parity to cover one node's drives in an erasure set.
 {{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}yes{{ end }}
 {{- end }}
 
-{{- /* The StatefulSets that this release has in the cluster now. JSON. */}}
+{{- /* The StatefulSets of pools that this release has in the cluster now. JSON. */}}
 {{- define "holdfast.installed" -}}
 {{- $installed := list }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
@@ -130,7 +169,7 @@ three nodes and enough parity to cover one node's drives in an erasure set.
 {{- range .env }}{{ if eq .name "HOLDFAST_VOLUMES" }}{{ $volumes = $volumes | default .value }}{{ end }}{{ end }}
 {{- end }}
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
-{{- $installed = append $installed (dict "name" .metadata.name "volumes" (regexReplaceAll ` \+ \S*\$\(POD_NAME\)\S*$` $volumes "")
+{{- $installed = append $installed (dict "name" .metadata.name "chart" (get $labels "helm.sh/chart") "volumes" (regexReplaceAll ` \+ \S*\$\(POD_NAME\)\S*$` $volumes "")
       "addedNodes" (get (.metadata.annotations | default dict) "holdfast/added-nodes")
       "size" $claim.resources.requests.storage "storageClass" ($claim.storageClassName | default "")
       "hasPolicy" (hasKey (.metadata.annotations | default dict) "holdfast/admission-policy")) }}
@@ -152,7 +191,7 @@ default an upgrade adds it to an existing release only when the pools change, wh
 {{- if or .hasPolicy (include "holdfast.addedNodes" $) (ne .volumes (include "holdfast.volumes" $)) }}{{ $wanted = true }}{{ end }}
 {{- end }}
 {{- end }}
-{{- if and $wanted (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) -}}
+{{- if and $wanted (not (include "holdfast.isSingle" .)) (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) -}}
 {{ include "holdfast.fullname" . }}.{{ .Release.Namespace }}
 {{- end }}
 {{- end }}
@@ -163,27 +202,6 @@ holdfast/removed-pools: {{ .Values.removedPools | default list | join "," | quot
 {{- with .Values.removedNodes }}
 holdfast/removed-nodes: {{ join "," . | quote }}
 {{- end }}
-{{- end }}
-
-{{- /* The defaults are here because `helm upgrade --reuse-values` ignores new defaults in values.yaml. */}}
-{{- define "holdfast.podSecurityContext" -}}
-{{- $context := dict "runAsNonRoot" true "runAsUser" 1500 "runAsGroup" 1500 "fsGroup" 1500
-      "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
-{{- range $name, $value := .Values.podSecurityContext }}
-{{- if kindIs "invalid" $value }}{{ $_ := unset $context $name }}{{ else }}{{ $_ := set $context $name $value }}{{ end }}
-{{- end }}
-{{- toYaml $context }}
-{{- end }}
-
-{{- define "holdfast.containerSecurityContext" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: {drop: [ALL]}
-{{- end }}
-
-{{- define "holdfast.image" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 
 {{- /* A Kubernetes quantity in whole bytes. The API server rewrites quantities: 1024Gi becomes 1Ti. */}}

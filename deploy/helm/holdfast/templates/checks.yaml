@@ -1,7 +1,33 @@
 {{- /* Refuses, before anything is applied, values that would damage the cluster or leave it without pods. */}}
 {{- $fullname := include "holdfast.fullname" . }}
 {{- $sets := include "holdfast.sets" . | fromJsonArray }}
+{{- $isSingle := include "holdfast.isSingle" . }}
 {{- $removed := .Values.removedPools | default list }}
+
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail (printf "`enabled: false` has no effect by itself: add `condition: %s.enabled` to this dependency in the parent's Chart.yaml" .Chart.Name) }}
+{{- end }}
+{{- if and (not .Values.secrets.existing) (or (ne (include "holdfast.userKey" .) "root-user") (ne (include "holdfast.passwordKey" .) "root-password")) }}
+{{- fail "`secrets.userKey` and `secrets.passwordKey` name keys of `secrets.existing`: set that too" }}
+{{- end }}
+
+{{- /* Public hosts. */}}
+{{- range $name := list "ingress" "httpRoute" }}
+{{- with get $.Values $name }}
+{{- if and .enabled (not .host) }}
+{{- fail (printf "`%s` needs `host`, the name at which clients and the console reach S3" $name) }}
+{{- end }}
+{{- if and .enabled (eq .host (.consoleHost | default "")) }}
+{{- fail (printf "`%s.consoleHost` must differ from `host`: an uploaded page could otherwise use a console session" $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (.Values.httpRoute).enabled (not .Values.httpRoute.parentRefs) }}
+{{- fail "`httpRoute` needs `parentRefs`, such as [{name: public, namespace: gateways}]" }}
+{{- end }}
+{{- if and (.Values.ingress).tlsSecret (eq (toString .Values.ingress.tls) "false") }}
+{{- fail "`ingress.tlsSecret` has no effect with `tls: false`: remove one of them" }}
+{{- end }}
 
 {{- /* Names. A pod's controller-revision-hash label has 63 characters at most: its StatefulSet's name and 11 more. */}}
 {{- $names := list }}
@@ -36,7 +62,7 @@
 {{- /* Extra volumes. The API server accepts a StatefulSet with these mistakes, and then rejects its pods. */}}
 {{- $extra := list }}
 {{- range .Values.extraVolumes }}
-{{- if or (regexMatch "^(disk[0-9]+|secrets|tls|tmp)$" .name) (has .name $extra) }}
+{{- if or (regexMatch "^(disk[0-9]+|secrets|tls|tmp)$" .name) (has .name $extra) (and $isSingle (eq .name "data")) }}
 {{- fail (printf "extraVolumes: the name %s is already in use: choose another" .name) }}
 {{- end }}
 {{- $extra = append $extra .name }}
@@ -46,7 +72,7 @@
 {{- if not (has .name $extra) }}
 {{- fail (printf "extraVolumeMounts: there is no volume %s: add it to `extraVolumes`" .name) }}
 {{- end }}
-{{- if or (regexMatch "^/(tmp$|(data/disk[0-9]+|etc/holdfast/(secrets|tls))(/|$))" (clean .mountPath)) (has (clean .mountPath) $paths) }}
+{{- if or (regexMatch "^/(tmp$|(data/disk[0-9]+|etc/holdfast/(secrets|tls))(/|$))" (clean .mountPath)) (has (clean .mountPath) $paths) (and $isSingle (regexMatch "^/data(/|$)" (clean .mountPath))) }}
 {{- fail (printf "extraVolumeMounts: the path %s is already in use: choose another" .mountPath) }}
 {{- end }}
 {{- $paths = append $paths (clean .mountPath) }}
@@ -54,7 +80,7 @@
 
 {{- /* Pools. admission-policy.yaml applies the same rule where templates are not rendered or cannot see the cluster. */}}
 {{- $pools := include "holdfast.volumes" . | splitList " + " }}
-{{- $installed := include "holdfast.installed" . | fromJsonArray }}
+{{- $installed := empty $isSingle | ternary (include "holdfast.installed" . | fromJsonArray) list }}
 {{- range $installed }}
 {{- range $pool := splitList " + " .volumes | compact }}
 {{- $site := regexFind "^[a-z0-9-]+=" $pool }}

@@ -1,4 +1,5 @@
-{{- if .Values.disruptionBudget }}
+{{- /* For a single pod, a budget could only block every drain of its machine. */}}
+{{- if and .Values.disruptionBudget (not (include "holdfast.isSingle" .)) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -6,16 +6,7 @@ metadata:
 spec:
   serviceAccountName: {{ $name }}
   restartPolicy: OnFailure
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  securityContext: {{- include "holdfast.podSecurityContext" . | nindent 4 }}
+  {{- include "holdfast.jobPodSpec" . | nindent 2 }}
   containers:
     - name: generate
       {{- include "holdfast.image" . | nindent 6 }}

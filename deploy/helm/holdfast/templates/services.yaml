@@ -15,6 +15,7 @@ spec:
   ports:
     - {name: s3, port: 9000, targetPort: s3}
     - {name: console, port: 9001, targetPort: console}
+{{- if not (include "holdfast.isSingle" .) }}
 ---
 # DNS names for traffic between nodes, which must reach each other before they are ready.
 apiVersion: v1
@@ -28,3 +29,4 @@ spec:
   selector: {{- include "holdfast.selector" . | nindent 4 }}
   ports:
     - {name: peers, port: 9002, targetPort: peers}
+{{- end }}

@@ -39,24 +39,11 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      {{- with $.Values.serviceAccountName }}
-      serviceAccountName: {{ . | quote }}
-      {{- end }}
+      {{- include "holdfast.nodePodSpec" $ | nindent 6 }}
       # `holdfast node stop --wait` can take two times ten minutes, and shutdown a few more seconds.
       terminationGracePeriodSeconds: {{ include "holdfast.sparesOne" $ | empty | ternary 30 1260 }}
-      {{- with $.Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $.Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
       {{- with merge (deepCopy .nodeSelector) $.Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $.Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity:
         podAntiAffinity:
@@ -73,7 +60,6 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "holdfast.selector" $ | nindent 20 }}
           {{- end }}
-      securityContext: {{- include "holdfast.podSecurityContext" $ | nindent 8 }}
       containers:
         - name: holdfast
           {{- include "holdfast.image" $ | nindent 10 }}
@@ -94,10 +80,7 @@ spec:
               value: $(POD_NAME).{{ $domain }}:9002
             - name: HOLDFAST_ENDPOINT # for the CLI
               value: {{ $scheme }}://$(POD_NAME).{{ $domain }}:9000
-            - name: HOLDFAST_ROOT_USER_FILE
-              value: /etc/holdfast/secrets/root-user
-            - name: HOLDFAST_ROOT_PASSWORD_FILE
-              value: /etc/holdfast/secrets/root-password
+            {{- include "holdfast.rootEnv" $ | nindent 12 }}
             - name: HOLDFAST_CLUSTER_SECRET_FILE
               value: /etc/holdfast/secrets/cluster-secret
             - name: HOLDFAST_CLUSTER_SECRET_PREVIOUS
@@ -117,33 +100,12 @@ spec:
             - name: HOLDFAST_TLS_CA
               value: /etc/holdfast/tls/ca.crt
             {{- end }}
-            {{- range $name, $value := $.Values.settings }}
-            - name: HOLDFAST_{{ upper $name }}
-              value: {{ $value | quote }}
-            {{- end }}
-            {{- with $.Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "holdfast.settingsEnv" $ | trim | nindent 12 }}
           ports:
             - {name: s3, containerPort: 9000}
             - {name: console, containerPort: 9001}
             - {name: peers, containerPort: 9002}
-          startupProbe:
-            httpGet: {path: /health/live, port: s3, scheme: {{ upper $scheme }}}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 150
-          livenessProbe:
-            httpGet: {path: /health/live, port: s3, scheme: {{ upper $scheme }}}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # Readiness checks reads, so that nodes without a write quorum keep serving them.
-          readinessProbe:
-            httpGet: {path: /health/ready, port: s3, scheme: {{ upper $scheme }}}
-            periodSeconds: 5
-            timeoutSeconds: 3
-            failureThreshold: 2
+          {{- include "holdfast.probes" $ | nindent 10 }}
           {{- if include "holdfast.sparesOne" $ }}
           lifecycle:
             preStop:
@@ -156,26 +118,8 @@ spec:
             {{- range untilStep 1 (int (add1 .drives)) 1 }}
             - {name: disk{{ . }}, mountPath: /data/disk{{ . }}}
             {{- end }}
-            - {name: secrets, mountPath: /etc/holdfast/secrets, readOnly: true}
-            {{- if $certificate }}
-            - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
-            {{- end }}
-            - {name: tmp, mountPath: /tmp}
-            {{- with $.Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: secrets
-          secret: {secretName: {{ include "holdfast.secrets" $ }}, defaultMode: 0440}
-        {{- if $certificate }}
-        - name: tls
-          secret: {secretName: {{ $certificate }}, defaultMode: 0440}
-        {{- end }}
-        - name: tmp
-          emptyDir: {}
-        {{- with $.Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+            {{- include "holdfast.nodeMounts" $ | nindent 12 }}
+      volumes: {{- include "holdfast.nodeVolumes" $ | nindent 8 }}
   volumeClaimTemplates:
     {{- $set := . }}
     {{- range untilStep 1 (int (add1 .drives)) 1 }}
