@@ -28,6 +28,13 @@ class TakeoverStart:
         self._core = core
         self._launch = launch
         self.not_ready_reason = _IMPORTING if launch and launch.state.needs_import else ""
+        self.problems: list[Problem] = []
+        if launch and launch.reused_folder:
+            summary = (
+                f"MinIO has run on {launch.reused_folder} since the takeover ended, and the buckets that "
+                "it has there are not served"
+            )
+            self.problems.append(make_problem("MinioDataIgnored", "", summary))
 
     async def run(self, engine: NodeEngine, services: S3Services) -> None:
         """Tries for as long as it takes, as the node does for its drives."""

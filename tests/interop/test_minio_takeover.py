@@ -324,6 +324,39 @@ def test_a_minio_that_has_run_since_is_detected_and_its_changes_can_be_merged(se
         node.restart(HOLDFAST_MINIO_CHANGES=None)
 
 
+@pytest.mark.ci_cases("False")
+@pytest.mark.parametrize("is_cleaned", [False, True])
+def test_what_minio_writes_after_the_end_is_reported_until_it_is_copied(servers, is_cleaned):
+    minio = MinioFolders(servers, servers.dir, 1)
+    (folder,) = minio.drives
+
+    def is_reported():
+        return "MinIO has run on" in " ".join(node.command("status", code=None).split())
+
+    with minio:
+        minio.mc("mb", "old/data")
+        minio.s3.put_object(Bucket="data", Key="first", Body=b"first")
+    with Successor(minio) as node:
+        node.wait_until_idle()
+        node.command("migrate", "finish", "--all")
+        node.restart()
+        assert not is_reported()
+    if is_cleaned:
+        shutil.rmtree(folder / ".minio.sys")
+    with minio:
+        minio.mc("mb", "old/data")
+        minio.s3.put_object(Bucket="data", Key="late", Body=b"late")
+    with node:
+        assert is_reported()
+        with minio:
+            mc(servers, "mirror", "old/data", "new/data", old=minio.target, new=node.target)
+        for name in ("data", ".minio.sys"):
+            shutil.rmtree(folder / name)
+        node.restart()
+        assert not is_reported()
+        assert [read(node.s3, "data", key) for key in ("first", "late")] == [b"first", b"late"]
+
+
 def test_drives_that_cannot_be_taken_over_are_refused_and_left_untouched(servers):
     minio = MinioFolders(servers, servers.dir, 4, MINIO_KMS_SECRET_KEY=f"key:{'A' * 43}=")
     with minio:

@@ -22,6 +22,7 @@ from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
 from node.base.errors import ConfigError, HoldfastError, Unavailable
+from node.base.model.names import is_valid_bucket_name
 from node.migration.minio_drives import stored_settings
 from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
@@ -60,12 +61,16 @@ _with = msgspec.structs.replace
 
 @dataclass(frozen=True, slots=True)
 class TakeoverLaunch:
-    """`identities` are still to be imported, and `parity` gives a new store the capacity that MinIO had."""
+    """`identities` are still to be imported, and `parity` gives a new store the capacity that MinIO had.
+
+    `reused_folder` has buckets, and MinIO has run on it, although the takeover has ended.
+    """
 
     folders: tuple[str, ...]
     state: TakeoverState
     identities: StoredIdentities | None = field(default=None, repr=False)
     parity: int | None = None
+    reused_folder: str = ""
 
     def record(self) -> None:
         """Also creates the drive in a folder that is new, such as a replacement. Raises ConfigError."""
@@ -87,9 +92,8 @@ def check_takeover(folders: Sequence[str], settings: Settings, *, is_new: bool) 
     drives = [drive for drive in read.values() if drive is not None]
     state = read_state(responsive)
     if not is_new and ((state and state.has_ended) or not drives):
-        return TakeoverLaunch(
-            responsive, state or TakeoverState(needs_import=False, has_ended=True)
-        )
+        state = state or TakeoverState(needs_import=False, has_ended=True)
+        return TakeoverLaunch(responsive, state, reused_folder=_find_reused_folder(state, drives))
     live = settings.replication_targets.get(state.live_target) if state else None
     if state and not (is_new or state.needs_import) and _is_listening(live):
         return TakeoverLaunch(responsive, state)
@@ -105,6 +109,21 @@ def check_takeover(folders: Sequence[str], settings: Settings, *, is_new: bool) 
         raise ConfigError(
             f"{folders[0]} cannot be taken over: {error}. {_LIVE_MIGRATION}"
         ) from None
+
+
+def _find_reused_folder(state: TakeoverState, drives: Sequence[MinioDrive]) -> str:
+    """A MinIO whose own files were deleted has made a new installation, which has no stamps."""
+
+    def is_reused(folder: str) -> bool:
+        drive = next(each for each in drives if each.folder == folder)
+        is_new = state.deployment_id not in ("", drive.format.id)
+        with contextlib.suppress(OSError):
+            has_buckets = any(map(is_valid_bucket_name, os.listdir(folder)))
+            return has_buckets and (is_new or bool(state.find_changed_drive([drive])))
+        return False
+
+    found = run_on_each_folder([drive.folder for drive in drives], is_reused)
+    return min(filter(found.get, found), default="")
 
 
 def _check_first_start(

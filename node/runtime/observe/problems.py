@@ -97,6 +97,9 @@ CODES = {
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"
     ),
+    "MinioDataIgnored": Definition(
+        "warning", "copy what you need with MinIO, delete its bucket folders, and restart the node"
+    ),
     "JobPaused": Definition("info", "run `holdfast jobs resume NAME`"),
     "ReplicationPartial": Definition("info", "run `holdfast replication resync BUCKET`", needs_action=False),
     "JobWaiting": Definition("info", "finish the migration that it waits for", needs_action=False),

@@ -82,6 +82,7 @@ def list_observed_problems(node: NodeStatusSource) -> Iterator[Problem]:
         )
         yield make_problem("SecretRotationIncomplete", "", summary)
     yield from list_takeover_problems(engine)
+    yield from node.takeover.problems
     if node.clock_keeper is not None:
         yield from list_clock_problems(node.clock_keeper)
     if paused := engine.scheduler.controls.settings.paused:
