@@ -254,7 +254,7 @@ def test_more_users_than_fit_into_one_request_or_page(target):
     names = [f"many-{number}" for number in range(ADMIN_PAGE + 1)]
     apply(target, {"users": {name: writer(name)[name] for name in names}})
     users = tomllib.loads(target.command("config", "export"))["users"]
-    assert all(users[name]["keys"] == [{"id": name}] for name in names)
+    assert all(users[name]["keys"] == [{"id": name, "enabled": True}] for name in names)
 
 
 def test_a_recreated_key_revives_no_session(target):
@@ -291,3 +291,22 @@ def test_waiting_for_a_node_ends_with_an_error_and_follows_the_check_of_the_file
         (tmp_path / "file").write_text(text)
         done = run_cli(settings, "config", "apply", str(tmp_path / "file"), "--wait-ready", "1s")
         assert done.returncode == code and message in " ".join(done.stderr.split()), done
+
+
+def test_only_a_file_that_says_so_enables_a_user_or_key(target, tmp_path):
+    def apply(user=None, key=None):
+        keys = [{"id": "LEAKEDACCESSKEYID", "secret": SECRET, **(key or {})}]
+        tables = {"users": {"leaver": {"policies": ["readonly"], "keys": keys, **(user or {})}}}
+        (tmp_path / "file").write_text(tomli_w.dumps(tables))
+        return target.command("config", "apply", tmp_path / "file")
+
+    apply()
+    exported = tomllib.loads(target.command("config", "export"))["users"]["leaver"]
+    (tmp_path / "export").write_text(tomli_w.dumps({"users": {"leaver": exported}}))
+    target.command("user", "disable", "leaver")
+    target.iam.update_access_key(
+        UserName="leaver", AccessKeyId="LEAKEDACCESSKEYID", Status="Inactive"
+    )
+    assert apply({"tags": {"a": "b"}}) == "set tags of leaver\n"
+    assert apply({"enabled": True}) == "enable user leaver\n"
+    assert "enable access key LEAKED" in target.command("config", "apply", tmp_path / "export")

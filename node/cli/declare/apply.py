@@ -24,7 +24,13 @@ from node.cli.arguments import duration_option
 from node.cli.client import RequestFailed, probe_http_status
 from node.cli.declare.bucket_settings import BucketClient, Table, produce_same_xml
 from node.cli.declare.config_file import DeclaredQuota, DesiredState, read_config_file
-from node.cli.declare.identities import PlannedChange, fetch_identities, plan_identity_changes
+from node.cli.declare.identities import (
+    PlannedChange,
+    fetch_identities,
+    keep_disabled,
+    plan_identity_changes,
+    require_same_secrets,
+)
 from node.cli.terminal_output import print_line
 from node.services.identity.declarations import KINDS
 from node.services.identity.portable_policies import drop_deleted_principals
@@ -42,6 +48,13 @@ def apply_config(
         int | None,
         duration_option(help="First wait up to this long until the node accepts writes."),
     ] = None,
+    check_secrets: Annotated[
+        bool,
+        typer.Option(
+            "--check-secrets",
+            help="Fail afterwards if an existing key has another secret than the file.",
+        ),
+    ] = False,
 ) -> None:
     """Create or update the users, policies and buckets in a file. Whatever it does not name is left unchanged."""
     wanted = read_config_file(file)
@@ -67,6 +80,8 @@ def apply_config(
         print_line("No changes are needed.")
     elif dry_run:
         print_line(f"Dry run: nothing was changed. These {total} steps would be applied.")
+    if check_secrets and not dry_run:
+        require_same_secrets(api, wanted.identities, file)
 
 
 def _wait_until_writable(endpoint: str, seconds: int) -> None:
@@ -93,7 +108,8 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
             f"{file}: its policies name the account {wanted.account}, so they would not restrict "
             f"the users of this one: replace that number with {current.account} in the whole file"
         )
-    identities = plan_identity_changes(api, wanted.identities, current.declarations, file)
+    declared = keep_disabled(wanted, current.declarations)
+    identities = plan_identity_changes(api, declared, current.declarations, file)
     client = BucketClient(api.config)
     names = set(client.list_buckets())
     has_quotas = any(bucket.limits != DeclaredQuota() for bucket in wanted.buckets.values())

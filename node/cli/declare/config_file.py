@@ -59,11 +59,15 @@ class DeclaredBucket(msgspec.Struct):
 
 
 class DesiredState(msgspec.Struct):
-    """`account` is the account that the file was exported from, if its policies name it."""
+    """`account` is the account that the file was exported from, if its policies name it.
+
+    `without_enabled` has the users and keys that omit that field, as (user, "") and (user, key id).
+    """
 
     account: str
     identities: Declarations
     buckets: dict[str, DeclaredBucket]
+    without_enabled: frozenset[tuple[str, str]]
 
 
 def read_config_file(path: Path) -> DesiredState:
@@ -128,6 +132,12 @@ def parse_desired_state(tables: Table) -> DesiredState:
         buckets={
             name: _parse_bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()
         },
+        without_enabled=frozenset(
+            (name, "" if each is user else each["id"])
+            for name, user in given["users"].items()
+            for each in (user, *user.get("keys", ()))
+            if "enabled" not in each
+        ),
     )
 
 

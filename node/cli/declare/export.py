@@ -47,12 +47,16 @@ def export_config(
             )
         names_account |= account in str(document)
     policies = identities.policies.items()
+    users = msgspec.to_builtins(identities.users, builtin_types=(datetime,))
+    for user in users.values():
+        for each in (user, *user.get("keys", ())):
+            each.setdefault("enabled", True)  # without it, applying the file would not enable them
     tables = {
         "account": account if names_account else "",
         "policies": {name: each.document for name, each in policies},
         "policy_paths": {name: each.path for name, each in policies if each.path != "/"},
         "groups": msgspec.to_builtins(identities.groups),
-        "users": msgspec.to_builtins(identities.users, builtin_types=(datetime,)),
+        "users": users,
         "buckets": buckets,
     }
     if with_keys:

@@ -17,7 +17,7 @@ from node.base.limits import MIB
 from node.cli import responses
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
-from node.cli.declare.config_file import resolve_secret
+from node.cli.declare.config_file import DesiredState, resolve_secret
 from node.services.identity.declarations import (
     KINDS,
     MAX_APPLY_BYTES,
@@ -94,6 +94,44 @@ def require_readable(where: str, existing: Declaration, fields: Iterable[str]) -
     if hidden := [field for field in fields if getattr(existing, field) is None]:
         raise RequestFailed(
             f"access denied: you may not read the {', '.join(hidden)} of {where} (AccessDenied)"
+        )
+
+
+def keep_disabled(wanted: DesiredState, current: Declarations) -> Declarations:
+    """Returns the declarations with the present state where the file omits `enabled`, as a node takes that for true."""
+    users = {}
+    for name, user in wanted.identities.users.items():
+        old = current.users.get(name) or DeclaredUser()
+        disabled = {key.id for key in old.keys or () if not key.enabled}
+        if not old.enabled and (name, "") in wanted.without_enabled:
+            user = replace(user, enabled=False)
+        keys = user.keys and [
+            replace(key, enabled=False)
+            if key.id in disabled and (name, key.id) in wanted.without_enabled
+            else key
+            for key in user.keys
+        ]
+        users[name] = replace(user, keys=keys)
+    return replace(wanted.identities, users=users)
+
+
+def require_same_secrets(api: AdminApi, wanted: Declarations, file: Path) -> None:
+    """Raises ConfigError if a key that is in use has another secret than the file gives it."""
+    if not any(user.keys for user in wanted.users.values()):
+        return
+    users = fetch_identities(api, ["users"], with_secrets=True).declarations.users
+    stored = {k.id: k.secret for user in users.values() for k in user.keys or () if k.enabled}
+    differing = [
+        key.id
+        for user in wanted.users.values()
+        for key in user.keys or ()
+        if key.id in stored and resolve_secret(key, file) not in ("", stored[key.id])
+    ]
+    if differing:
+        raise ConfigError(
+            f"the file is applied, but an existing access key keeps its secret, which differs for "
+            f"{', '.join(differing)}. Restore that secret, declare a key with a new id, or run "
+            f"`holdfast key delete {differing[0]}` and apply the file again"
         )
 
 
