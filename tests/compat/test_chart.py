@@ -150,6 +150,7 @@ def test_the_chart_has_the_version_of_the_program() -> None:
 
 
 def test_invalid_values_are_named() -> None:
+    single = {"single": {"enabled": True}}
     for values, message in (
         ({"pool": []}, "pool"),
         ({"pools": [{**LOCAL, "hosts": ["m1"]}]}, "as many `hosts`"),
@@ -160,6 +161,12 @@ def test_invalid_values_are_named() -> None:
         ({"enabled": False}, "add `condition: holdfast.enabled`"),
         ({"single": {"existingClaim": "minio"}}, "without `single.enabled: true`"),
         ({"single": {"enabled": True}, "parity": 1}, "remove `parity`"),
+        ({**single, "settings": {"volumes": "/a"}}, "HOLDFAST_VOLUMES would move"),
+        ({**single, "extraEnv": [{"name": "MINIO_VOLUMES", "value": "/a"}]}, "VOLUMES would move"),
+        (
+            {**single, **EVERYTHING, "extraEnv": [{"name": "MINIO_BROWSER", "value": "Off"}]},
+            "closes the port",
+        ),
         ({"secrets": {"userKey": "rootUser"}}, "keys of `secrets.existing`"),
         ({"ingress": {"enabled": True}}, "needs `host`"),
         ({"ingress": {"enabled": True, "host": "https://s3.example.com"}}, "/ingress/host"),

@@ -81,6 +81,12 @@ def test_the_manuals_application_gets_its_bucket_and_key(shop):
         read(old_key, "invoices", "first")
     assert shop.get("pods")["shop-holdfast-0"]["metadata"]["uid"] == pod["metadata"]["uid"]
 
+    # Neither the old values nor the loss of its Secret brings a revoked key back or blocks the Job.
+    shop.shell("helm rollback shop 1 --wait --wait-for-jobs; kubectl delete secret shop-s3")
+    with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+        read(old_key, "invoices", "first")
+    shop.upgrade(values | {"application": False})
+
     # The claim alone keeps the users and the data, even if the generated Secret is lost.
     shop.shell("helm uninstall shop; kubectl delete secret shop-holdfast-secrets")
     shop.kubelet.wait_until_gone("shop-holdfast")
@@ -102,7 +108,7 @@ def test_an_upgrade_cannot_silently_replace_the_store(shop):
         moved,
     ):
         refusal = shop.upgrade({"holdfast": values}, code=1)
-        assert "has its data in the claim shop-holdfast-data, and these" in refusal
+        assert "uses the claim shop-holdfast-data, and these" in refusal
     assert shop.sets() == before
 
     # On purpose, the new store gets the declared bucket too, and the old one is still there.
@@ -134,10 +140,38 @@ def test_a_failed_job_says_why_and_is_repaired_as_documented(shop):
     shop.upgrade(values)
     shop.client().delete_bucket(Bucket="photos")
     shop.upgrade(values)
-    assert list_buckets(shop.client()) == []
-    shop.kubectl("delete", "job", "--all")
-    shop.upgrade(values)
     assert list_buckets(shop.client()) == ["photos"]
+
+    # An existing key keeps its secret, which must not pass for a success.
+    key = {"id": "app", "secret": "first-secret"}
+    values["holdfast"]["declare"]["users"] = {"app": {"policies": ["readwrite"], "keys": [key]}}
+    shop.upgrade(values)
+    key["secret"] = "second-secret"
+    shop.upgrade(values, code=1)
+    remedy = re.search(r"`(holdfast key delete .*?)`", "".join(shop.kubelet.logs.values()))[1]
+    shop.kubelet.exec("shop-holdfast-0", *remedy.split())
+    shop.upgrade(values)
+    assert list_buckets(shop.client(keys=("app", "second-secret"))) == ["photos"]
+
+
+@pytest.mark.full
+def test_values_withdraw_what_the_parent_declares(shop):
+    grant = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    public = {"Statement": [grant | {"Resource": "arn:aws:s3:::site/*"}]}
+    shop.write_chart({"holdfast": SINGLE | {"declare": {"buckets": {"site": {"policy": public}}}}})
+    shop.upgrade({})
+    url = f"{shop.client().meta.endpoint_url}/site/page"
+    shop.client().put_object(Bucket="site", Key="page", Body=b"a")
+    assert request("GET", url).status == 200
+    shop.kubelet.exec("shop-holdfast-0", "holdfast", "bucket", "private", "site")
+    shop.upgrade({"holdfast": {"declare": {"buckets": {"site": {"policy": None}, "x": None}}}})
+    assert request("GET", url).status == 403
+
+
+@pytest.mark.full
+def test_the_manuals_application_renders_without_the_store(shop):
+    shop.write_chart({"application": True, "holdfast": {"enabled": False}})
+    assert "holdfast" not in shop.shell("helm template shop ./shop")
 
 
 @pytest.mark.full
@@ -196,12 +230,23 @@ def test_minios_volume_is_taken_over(shop, end):
         (volume / name).write_text("bitnami")
     (volume / "lost+found").mkdir()
 
+    def change(**single):
+        single = after["holdfast"]["single"] | single
+        return after | {"holdfast": after["holdfast"] | {"single": single}}
+
+    assert "there is no claim shop-mino" in shop.upgrade(change(existingClaim="shop-mino"), code=1)
+    assert "has MinIO's claim shop-minio" in shop.upgrade(change(existingClaim=""), code=1)
     refusal = shop.upgrade(after, code=1)
     assert "Helm would delete persistentvolumeclaim/shop-minio secret/shop-minio" in refusal
     shop.shell(manual.KEEP) if end == "finish" else run_remedy(shop, refusal)
     assert "uses the claim shop-minio" in shop.upgrade(after, code=1)
     shop.shell(manual.STOP_MINIO)
     shop.kubelet.wait_until_gone("shop-minio")
+    shop.upgrade(change(subPath="export" if end == "finish" else ""), waits=False)
+    advice = until("the pod's refusal", lambda: shop.kubelet.logs.get("shop-minio-0"))
+    assert f'single.subPath to "{before["minio"].get("subPath", "")}"' in advice
+    run_remedy(shop, shop.upgrade(after, code=1))
+    shop.kubelet.wait_until_gone("shop-minio-0")
     shop.upgrade(after)
 
     assert shop.list_selected_pods("shop-minio") == ["shop-minio-0"]
@@ -222,6 +267,15 @@ def test_minios_volume_is_taken_over(shop, end):
         assert not shop.sets()
     reader = shop.client("shop-minio", ("reader", "reader-secret"))
     assert {key: read(reader, "photos", key) for key in bodies} == bodies
+
+
+@pytest.mark.full
+def test_a_separate_store_starts_beside_minio_on_request(shop):
+    bodies = fill_minio(shop, {"minio": {"enabled": True}})
+    single = {"enabled": True, "ignoreMinio": True}
+    shop.upgrade({"minio": {"enabled": True}, "holdfast": SINGLE | {"single": single}})
+    assert list_buckets(shop.client()) == []
+    assert read(shop.client("shop-minio", MINIO_ROOT), "photos", "large") == bodies["large"]
 
 
 @pytest.mark.full

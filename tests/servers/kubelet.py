@@ -133,7 +133,16 @@ class Kubelet(contextlib.AbstractContextManager):
         return f"{self.namespace}-{pod['metadata']['name']}-{pod['metadata']['uid']}"
 
     def _start(self, pod: Resource) -> _Container:
-        (spec,) = pod["spec"]["containers"]
+        """A failed init container is not restarted, and its pod stays pending."""
+        for spec in pod["spec"].get("initContainers", ()):
+            container = self._start_container(pod, spec)
+            if container.process.wait(60):
+                self.logs[pod["metadata"]["name"]] = self.servers.log(self._name_log(pod))
+                container.state = "ended"
+                return container
+        return self._start_container(pod, *pod["spec"]["containers"])
+
+    def _start_container(self, pod: Resource, spec: Resource) -> _Container:
         folder = self.dir / pod["metadata"]["uid"]
         folder.mkdir(parents=True, exist_ok=True)
         volumes = {each["name"]: each for each in pod["spec"].get("volumes", ())}
@@ -143,6 +152,9 @@ class Kubelet(contextlib.AbstractContextManager):
             for mount in spec.get("volumeMounts", ())
             if not mount["name"].startswith("kube-api-access")
         }
+
+        for source in mounts.values():
+            source.mkdir(parents=True, exist_ok=True)  # a missing subPath
 
         def translate(text: str) -> str:
             for path, source in mounts.items():

@@ -14,6 +14,7 @@ single:
   enabled: false
   existingClaim: "" # may hold MinIO's data. If empty, the chart creates a claim and never deletes it
   subPath: "" # the folder of the claim that holds the data
+  ignoreMinio: false # true: start a separate store, although this release or claim has MinIO's data elsewhere
   size: 10Gi
   storageClass: "" # default: the Kubernetes cluster's default class
 

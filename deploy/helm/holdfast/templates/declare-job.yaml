@@ -3,9 +3,18 @@ Applies `declare`. This is no hook: with --wait, Helm runs a hook only when the 
 its bucket first.
 */}}
 
+{{- /* Removes the nulls from a table, with which values omit what a parent chart declares. */}}
+{{- define "holdfast.dropNulls" -}}
+{{- range $name, $value := . }}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $ $name }}
+{{- else if kindIs "map" $value }}{{ include "holdfast.dropNulls" $value }}{{ end }}
+{{- end }}
+{{- end }}
+
 {{- /* The file for `holdfast config apply`, and the Secrets that its keys name. JSON, as toToml writes 30 as 30.0. */}}
 {{- define "holdfast.declaration" -}}
 {{- $file := deepCopy .Values.declare }}
+{{- include "holdfast.dropNulls" $file }}
 {{- $secrets := list }}
 {{- range $user, $fields := $file.users }}
 {{- range $key := ($fields).keys }}
@@ -14,7 +23,9 @@ its bucket first.
 {{- end }}
 {{- with .secret_from }}
 {{- $path := printf "key-%d" (len $secrets) }}
-{{- $secrets = append $secrets (dict "name" (tpl .name $) "items" (list (dict "key" .key "path" $path))) }}
+{{- /* Revoking a key must not wait for its Secret, which may be deleted already. */}}
+{{- $isRevoked := eq (toString $key.enabled) "false" }}
+{{- $secrets = append $secrets (dict "name" (tpl .name $) "optional" $isRevoked "items" (list (dict "key" .key "path" $path))) }}
 {{- $_ := set (unset $key "secret_from") "secret_file" $path }}
 {{- end }}
 {{- end }}
@@ -54,7 +65,7 @@ spec:
     - name: apply
       {{- include "holdfast.image" . | nindent 6 }}
       command: [holdfast]
-      args: [config, apply, /etc/holdfast/declare/declare.json, --wait-ready, 10m]
+      args: [config, apply, /etc/holdfast/declare/declare.json, --wait-ready, 10m, --check-secrets]
       env:
         - name: HOLDFAST_ENDPOINT
           value: {{ include "holdfast.endpoint" . }}
@@ -118,8 +129,8 @@ data:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # A Job runs once and its pod is immutable, so another file, image or claim needs another Job.
-  name: {{ include "holdfast.fullname" . }}-declare-{{ print $pod $store | sha256sum | trunc 8 }}
+  # A Job runs once, and its pod is immutable. Argo CD has no revisions, so the name also covers the other inputs.
+  name: {{ include "holdfast.fullname" . }}-declare-{{ print .Release.Revision $pod $store | sha256sum | trunc 8 }}
   labels: {{- include "holdfast.labels" . | nindent 4 }}
 spec:
   podFailurePolicy:

@@ -8,6 +8,16 @@
 {{- if and $isSingle .Values.parity }}
 {{- fail "a single pod has one drive, and so no parity: remove `parity`" }}
 {{- end }}
+{{- if $isSingle }}
+{{- range include "holdfast.settingsEnv" . | fromYamlArray }}
+{{- if has .name (list "HOLDFAST_VOLUMES" "MINIO_VOLUMES") }}
+{{- fail (printf "%s would move the store out of its folder: remove it, and name MinIO's folder in `single.subPath`" .name) }}
+{{- end }}
+{{- if and (eq .name "MINIO_BROWSER") (has (lower (toString .value)) (list "off" "false" "0" "disabled")) $.Values.declare }}
+{{- fail "MINIO_BROWSER=off closes the port through which the Job applies `declare`: remove one of them" }}
+{{- end }}
+{{- end }}
+{{- end }}
 
 {{- /* An upgrade that loses a value would serve an empty store at the same address. */}}
 {{- $isInstalled := false }}
@@ -21,7 +31,7 @@
 {{- range $pod.volumes }}{{ if eq .name "data" }}{{ $claim = .persistentVolumeClaim.claimName }}{{ end }}{{ end }}
 {{- range (first $pod.containers).volumeMounts }}{{ if eq .name "data" }}{{ $subPath = .subPath | default "" }}{{ end }}{{ end }}
 {{- if not (and $isSingle (eq $claim (include "holdfast.claim" $)) (eq $subPath ($.Values.single.subPath | default "")) (eq .metadata.name (include "holdfast.fullname" $))) }}
-{{- fail (printf "the single pod %s-0 has its data in the claim %s%s, and these values would replace it. Restore `single` and `fullnameOverride`. If you mean the change, run `kubectl -n %s delete statefulset %s`, which keeps the claim, and upgrade again %s" .metadata.name $claim (empty $subPath | ternary "" (printf " at %s" $subPath)) $namespace .metadata.name $manual) }}
+{{- fail (printf "the single pod %s-0 uses the claim %s%s, and these values would give it other data or another name. Restore `single` and `fullnameOverride`. If you mean the change, run `kubectl -n %s delete statefulset %s`, which keeps the claim, and upgrade again %s" .metadata.name $claim (empty $subPath | ternary "" (printf " at %s" $subPath)) $namespace .metadata.name $manual) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -37,6 +47,22 @@
 {{- /* Taking over from another chart. Helm starts the new pod first, and then deletes what the old chart had. */}}
 {{- if and $isSingle (not $isInstalled) }}
 {{- $claim := include "holdfast.claim" . }}
+{{- $isPresent := lookup "v1" "PersistentVolumeClaim" $namespace $claim | empty | not }}
+{{- if and .Values.single.existingClaim (not $isPresent) .Release.IsUpgrade (not (include "holdfast.offline" .)) }}
+{{- fail (printf "there is no claim %s in the namespace %s: correct `single.existingClaim`, or create the claim first %s" $claim $namespace $manual) }}
+{{- end }}
+{{- $ofMinio := list }}
+{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- $releases := list (get (.metadata.annotations | default dict) "meta.helm.sh/release-name") (get $labels "app.kubernetes.io/instance") (get $labels "release") }}
+{{- if and (has $.Release.Name $releases) (print .metadata.name $labels | replace $.Release.Name "" | contains "minio") (not (regexMatch "^holdfast$|-single$" (get $labels "app.kubernetes.io/name"))) }}
+{{- $ofMinio = append $ofMinio .metadata.name }}
+{{- end }}
+{{- end }}
+{{- $isReinstalled := and $isPresent (not .Values.single.existingClaim) }}
+{{- if and $ofMinio (not (or (has $claim $ofMinio) $isReinstalled .Values.single.ignoreMinio)) }}
+{{- fail (printf "this release has MinIO's claim %s, whose data the new pod would not serve, and which Helm deletes with MinIO's chart. Name it in `single.existingClaim`, or set `single.ignoreMinio` for a separate store %s" (join ", " $ofMinio) $manual) }}
+{{- end }}
 {{- $reused := dict }}
 {{- if .Values.single.existingClaim }}{{ $_ := set $reused "PersistentVolumeClaim" $claim }}{{ end }}
 {{- if .Values.secrets.existing }}{{ $_ := set $reused "Secret" (include "holdfast.secrets" .) }}{{ end }}

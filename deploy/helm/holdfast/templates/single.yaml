@@ -41,6 +41,21 @@ spec:
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- if and .Values.single.existingClaim (not .Values.single.ignoreMinio) }}
+      initContainers:
+        - name: check-claim
+          {{- include "holdfast.image" . | nindent 10 }}
+          command:
+            - python
+            - -c
+            - {{ .Files.Get "files/check_claim.py" | toJson }}
+          args: [/claim, {{ .Values.single.subPath | default "" | quote }}]
+          terminationMessagePolicy: FallbackToLogsOnError # for `kubectl describe pod`
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext: {{- include "holdfast.containerSecurityContext" . | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /claim, readOnly: true}
+      {{- end }}
       containers:
         - name: holdfast
           {{- include "holdfast.image" . | nindent 10 }}
