@@ -48,10 +48,10 @@ def apply_config(
         int | None,
         duration_option(help="First wait up to this long until the node accepts writes."),
     ] = None,
-    check_secrets: Annotated[
+    check_keys: Annotated[
         bool,
         typer.Option(
-            "--check-secrets",
+            "--check-keys",
             help="Fail afterwards if an existing key has another secret than the file.",
         ),
     ] = False,
@@ -80,7 +80,7 @@ def apply_config(
         print_line("No changes are needed.")
     elif dry_run:
         print_line(f"Dry run: nothing was changed. These {total} steps would be applied.")
-    if check_secrets and not dry_run:
+    if check_keys and not dry_run:
         require_same_secrets(api, wanted.identities, file)
 
 

@@ -65,7 +65,7 @@ spec:
     - name: apply
       {{- include "holdfast.image" . | nindent 6 }}
       command: [holdfast]
-      args: [config, apply, /etc/holdfast/declare/declare.json, --wait-ready, 10m, --check-secrets]
+      args: [config, apply, /etc/holdfast/declare/declare.json, --wait-ready, 10m, --check-keys]
       env:
         - name: HOLDFAST_ENDPOINT
           value: {{ include "holdfast.endpoint" . }}
