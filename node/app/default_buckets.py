@@ -47,8 +47,9 @@ class DefaultBuckets:
         clock, log, pause_s = self._core.clock, self._core.log, _FIRST_RETRY_S
         while self._pending and (now := clock.monotonic()) < until:
             name, permission = self._pending[0]
+            deadline = min(now + _ATTEMPT_S, until)
             try:
-                await self._create_if_missing(engine, name, permission, now + _ATTEMPT_S)
+                await self._create_if_missing(engine, name, permission, deadline)
             except ClientError as error:
                 log.warning("default bucket not created", bucket=name, reason=str(error))
             except HoldfastError as error:

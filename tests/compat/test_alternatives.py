@@ -183,7 +183,7 @@ class Gateway:
     def __init__(self, site: Site, servers: Servers, protocol: str, flags: str = "") -> None:
         self.site, self.servers, self.protocol, self.port = site, servers, protocol, free_port()
         script = re.sub(r"(?<=127\.0\.0\.1:)\d+", str(self.port), find_script(f"serve {protocol} "))
-        # The shell's own variables, without the proxies and credentials of whoever runs the tests.
+        # rclone gets the variables of the test's shell, and none of the developer's proxies or credentials.
         site.shell.run("env -0 > environment")
         pairs = (site.home / "environment").read_text().split("\0")[:-1]
         self.environ = dict(pair.split("=", 1) for pair in pairs)

@@ -335,7 +335,8 @@ def test_what_minio_writes_after_the_end_is_reported_until_it_is_copied(servers,
 
     with minio:
         minio.mc("mb", "old/data")
-        minio.s3.put_object(Bucket="data", Key="first", Body=b"first")
+        for key in ("first", "both"):
+            minio.s3.put_object(Bucket="data", Key=key, Body=b"first")
     with Successor(minio) as node:
         node.wait_until_idle()
         node.command("migrate", "finish", "--all")
@@ -345,11 +346,17 @@ def test_what_minio_writes_after_the_end_is_reported_until_it_is_copied(servers,
         shutil.rmtree(folder / ".minio.sys")
     with minio:
         minio.mc("mb", "old/data")
-        minio.s3.put_object(Bucket="data", Key="late", Body=b"late")
+        for key in ("late", "both"):
+            minio.s3.put_object(Bucket="data", Key=key, Body=b"late")
     with node:
         assert is_reported()
         with minio:
-            mc(servers, "mirror", "old/data", "new/data", old=minio.target, new=node.target)
+            buckets, aliases = ("old/data", "new/data"), {"old": minio.target, "new": node.target}
+            mc(servers, "mirror", *buckets, code=None, **aliases)
+            assert read(node.s3, "data", "both") == b"first"
+            assert "data/both" in mc(servers, "diff", *buckets, code=None, **aliases)
+            mc(servers, "mirror", "--overwrite", *buckets, **aliases)
+            assert read(node.s3, "data", "both") == b"late"
         for name in ("data", ".minio.sys"):
             shutil.rmtree(folder / name)
         node.restart()

@@ -112,17 +112,19 @@ def check_takeover(folders: Sequence[str], settings: Settings, *, is_new: bool) 
 
 
 def _find_reused_folder(state: TakeoverState, drives: Sequence[MinioDrive]) -> str:
-    """A MinIO whose own files were deleted has made a new installation, which has no stamps."""
+    """Returns a folder that has buckets and on which MinIO has run since the takeover, or ""."""
+    by_folder = {drive.folder: drive for drive in drives}
 
     def is_reused(folder: str) -> bool:
-        drive = next(each for each in drives if each.folder == folder)
+        drive = by_folder[folder]
+        # If .minio.sys was deleted, MinIO starts a new installation, for which the state has no stamps.
         is_new = state.deployment_id not in ("", drive.format.id)
         with contextlib.suppress(OSError):
             has_buckets = any(map(is_valid_bucket_name, os.listdir(folder)))
             return has_buckets and (is_new or bool(state.find_changed_drive([drive])))
         return False
 
-    found = run_on_each_folder([drive.folder for drive in drives], is_reused)
+    found = run_on_each_folder(list(by_folder), is_reused)
     return min(filter(found.get, found), default="")
 
 

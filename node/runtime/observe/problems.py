@@ -98,7 +98,7 @@ CODES = {
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"
     ),
     "MinioDataIgnored": Definition(
-        "warning", "copy what you need with MinIO, delete its bucket folders, and restart the node"
+        "warning", "copy the objects through MinIO, and check the copies before you delete its bucket folders"
     ),
     "JobPaused": Definition("info", "run `holdfast jobs resume NAME`"),
     "ReplicationPartial": Definition("info", "run `holdfast replication resync BUCKET`", needs_action=False),
