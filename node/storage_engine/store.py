@@ -342,9 +342,9 @@ class DriveStore:
         """Returns False if the catalog is damaged or may be outdated, so that nothing is known to be garbage."""
         return self._ack_record.has_passed_rollback_check and not self.corruption_error
 
-    def _compact(self) -> None:
+    def _compact(self, timeout_s: float) -> None:
         if self._is_catalog_trusted():
-            self._reclaimer.start_if_idle()
+            self._reclaimer.start_and_wait(timeout_s)
 
     def run_upkeep(self, *, has_turn: bool) -> None:
         """Continues to free deleted data. Every full health check calls this, so it needs no other traffic."""

@@ -6,6 +6,7 @@ journal. Writers that outrun the compactions also make each one larger. If one d
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 
@@ -18,16 +19,22 @@ from node.storage_engine.salvage.journaled_database import JournaledDatabase
 WATCH_BELOW_BYTES = 256 * MIB  # lasts until the next health check measures the free space
 # Writes wait below half of the reserve, within these limits.
 _LEAST_BYTES, _MOST_BYTES = 8 * MIB, 64 * MIB
-_COMPACTION_BYTES = 2 * MIB  # what the smallest catalog sizes need
+# Below this, the ballast gives way. With the smallest catalog sizes, a compaction of deletes can take nearly 3 MiB.
+_DELETE_NEEDS_BYTES, _UPLOAD_NEEDS_BYTES = 3 * MIB, 512 * KIB
+_STEP_GAIN_BYTES = MIB // 2  # half of the ballast's smallest step
 _CHECK_EVERY_BYTES = 64 * KIB
 _MAX_WAIT_S, _POLL_S = 1.0, 0.002
 
 
 class WriteThrottle:
-    """Runs on the serving thread, so reads wait too. `reclaim` starts the catalog's reclaimer."""
+    """Runs on the serving thread, so reads wait too. `reclaim` waits for the reclaimer, up to a timeout."""
 
     def __init__(
-        self, catalog: Catalog, space: FreeSpace, ballast: BallastFile, reclaim: Callable[[], None]
+        self,
+        catalog: Catalog,
+        space: FreeSpace,
+        ballast: BallastFile,
+        reclaim: Callable[[float], None],
     ) -> None:
         self._catalog = catalog
         self._space = space
@@ -47,13 +54,19 @@ class WriteThrottle:
         # Uploads would fill the ballast's space, which is kept for the deletes.
         is_deleting = self._catalog.tombstones != self._tombstones
         self._tombstones = self._catalog.tombstones
-        needed_bytes = _COMPACTION_BYTES if is_deleting else _COMPACTION_BYTES // 4
+        needed_bytes = _DELETE_NEEDS_BYTES if is_deleting else _UPLOAD_NEEDS_BYTES
         deadline = time.monotonic() + _MAX_WAIT_S
-        has_shrunk = False  # once, because another program may be taking the space
+        shrunk_at_bytes = -math.inf
         while (left_bytes := self._space.refresh()[1] - 3 * pending_bytes) < wanted_bytes:
-            if left_bytes < needed_bytes and not has_shrunk:
-                has_shrunk = self._ballast.shrink()
-            self._reclaim()
+            # It stops if a step has not helped, because another program may be taking the space.
+            if (
+                shrunk_at_bytes + _STEP_GAIN_BYTES < left_bytes < needed_bytes
+                and self._ballast.shrink()
+            ):
+                shrunk_at_bytes = left_bytes
+                continue
+            # RocksDB shows no work between a plan and its compaction. A write then takes the space that the plan needs.
+            self._reclaim(deadline - time.monotonic())
             if not self._is_freeing_space() or time.monotonic() >= deadline:
                 return
             time.sleep(_POLL_S)

@@ -100,6 +100,12 @@ class CatalogReclaimer:
             self._thread = threading.Thread(target=self.run_once, name="reclaim", daemon=True)
             self._thread.start()
 
+    def start_and_wait(self, timeout_s: float) -> None:
+        """Returns when nothing more is worth compacting. After `timeout_s`, the work continues in the background."""
+        self.start_if_idle()
+        if self._thread is not None:
+            self._thread.join(timeout_s)
+
     def stop(self, timeout_s: float) -> None:
         """Abandons the compaction in progress. The catalog must be closed next."""
         self._stopping = True

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 import shutil
 import subprocess
@@ -31,23 +30,6 @@ EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
 @pytest.fixture
 def drive(tmp_path: Path) -> Iterator[Drive]:
     opened = Drive(tmp_path)
-    yield opened
-    opened.engine.close()
-
-
-@pytest.fixture
-def small_path(tmp_path: Path) -> Iterator[Path]:
-    """Mounts a file system of 96 MiB."""
-    mount = ["mount", "-t", "tmpfs", "-o", "size=96m", "tmpfs", str(tmp_path)]
-    if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, timeout=30).returncode:
-        pytest.skip("a mount needs root")
-    yield tmp_path
-    subprocess.run(["umount", "-l", str(tmp_path)], check=False, timeout=30)
-
-
-@pytest.fixture
-def small_drive(small_path: Path) -> Iterator[Drive]:
-    opened = Drive(small_path)
     yield opened
     opened.engine.close()
 
