@@ -40,6 +40,7 @@ from node.services.jobs.job import JobHandle
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
 EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
+HELD_BACK_RETRY_S = 3.0  # longer than a circuit breaker stays open
 STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
 STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
@@ -53,12 +54,14 @@ _TakenLane = tuple[EventBacklog, LaneName, SizeClass]
 class DeliveryFailure:
     """A failed delivery. `affects_target` means that the target is failing, not just this event.
 
-    `is_final` means that no retry can succeed, so the event is dropped.
+    `is_final` means that no retry can succeed, so the event is dropped. `was_tried` is False if an open circuit
+    breaker kept the event from being sent, which says nothing about its key.
     """
 
     text: str
     affects_target: bool
     is_final: bool = False
+    was_tried: bool = True
 
 
 class EventSender(Protocol):
@@ -108,6 +111,7 @@ class _FailedKey:
 
     successes: int
     backoff: _Backoff = field(default_factory=_Backoff)
+    is_held_back: bool = False  # by a circuit breaker, at its last attempt
 
 
 @dataclass(slots=True)
@@ -424,8 +428,12 @@ class DeliveryJob:
         (target, bucket, key), now = lane, self._clock.monotonic()
         keys = state.failed_keys.setdefault(target, {})
         failed = keys.setdefault(lane, _FailedKey(state.successes[target]))
+        was_held_back, failed.is_held_back = failed.is_held_back, False
         if failure.affects_target and failed.successes == state.successes[target]:
             state.target_backoffs.setdefault(target, _Backoff()).record_failure(now)
+        elif not failure.was_tried and not was_held_back:
+            # Another key may be probing a target that has returned. One early retry costs little if it has not.
+            failed.is_held_back = True
         else:
             if not failed.backoff.failures and len(keys) <= MAX_LOGGED_KEYS:
                 self._log.warning("event rejected", bucket=bucket, key=key, reason=failure.text)
@@ -433,7 +441,7 @@ class DeliveryJob:
         self._observer.count_delivery("failed")
         state.problems[target] = failure.text
         self._report_failing_targets()
-        return failed.backoff.until
+        return now + HELD_BACK_RETRY_S if failed.is_held_back else failed.backoff.until
 
     def _record_event_outcome(
         self, state: _DeliveryState, backlog: EventBacklog, event: NotificationEvent, outcome: str

@@ -129,9 +129,12 @@ class Replicator:
         except (TargetFailed, TargetDown) as error:
             destination.forget_probes()
             # An open circuit breaker must not hide the error that opened it.
-            if isinstance(error, TargetFailed) or event.target not in self._failures:
+            was_tried = isinstance(error, TargetFailed)
+            if was_tried or event.target not in self._failures:
                 self._failures[event.target] = f"the replication target {event.target} {error}"
-            return DeliveryFailure(self._failures[event.target], affects_target=True)
+            return DeliveryFailure(
+                self._failures[event.target], affects_target=True, was_tried=was_tried
+            )
         except HoldfastError as error:
             return DeliveryFailure(
                 f"{event.bucket}/{event.key} to {event.target}: {error}", affects_target=False

@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from node.base import limits
 from node.base.model.objects import Subresource
 from node.base.model.replication import is_replica, replication_status
 from node.base.model.replication_conflicts import RETURNED_HEADER, change_times, with_change_time
@@ -48,7 +49,7 @@ def in_days(world, days):
 
 
 @pytest.mark.system
-@pytest.mark.ci_cases("0", "1")
+@pytest.mark.ci_cases("0", "1", "15")
 @pytest.mark.parametrize("seed", range(30))
 def test_generated_histories_converge(seed: int) -> None:
     async def scenario(world: ReplicatingCluster) -> None:
@@ -69,6 +70,31 @@ def test_generated_histories_converge(seed: int) -> None:
         assert await sides[0].list_versions() == expected
         assert await sides[1].list_versions() == expected
         assert count_failures(world) == 0
+
+    simulate_with(ReplicatingCluster, scenario, nodes=1, drives=1)
+
+
+def test_a_key_that_the_circuit_breaker_holds_back_is_retried_soon() -> None:
+    """After an outage, only one request may probe the target. The others must not begin another long wait."""
+
+    async def scenario(world: ReplicatingCluster) -> None:
+        here = await Bucket(world, "here").create("there")
+        there = await Bucket(world, "there").create()
+        await here.write("first")
+        await settle(world)
+        # These keys fail while another succeeds, so each gets a backoff of its own.
+        world.fault = lambda method, url: outage(method, url) if "/there/k" in url else None
+        for keys, polls in ((("k1", "k2"), 2), (("good",), 20)):
+            for key in keys:
+                await here.write(key)
+            await world.run_delivery(polls)
+        assert "good" in [version.key for version in await there.list_versions()]
+        world.fault = outage
+        for _ in range(12):
+            await world.run_delivery()
+            await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
+        await settle(world)
+        assert await there.list_versions() == await here.list_versions()
 
     simulate_with(ReplicatingCluster, scenario, nodes=1, drives=1)
 
