@@ -19,7 +19,7 @@ from node.storage_engine.salvage.journaled_database import JournaledDatabase
 WATCH_BELOW_BYTES = 256 * MIB  # lasts until the next health check measures the free space
 # Writes wait below half of the reserve, within these limits.
 _LEAST_BYTES, _MOST_BYTES = 8 * MIB, 64 * MIB
-# Below this, the ballast gives way. With the smallest catalog sizes, a compaction of deletes can take nearly 3 MiB.
+# Below this, the ballast gives way. With the smallest catalog sizes, most compactions of deletes fit into 3 MiB.
 _DELETE_NEEDS_BYTES, _UPLOAD_NEEDS_BYTES = 3 * MIB, 512 * KIB
 _STEP_GAIN_BYTES = MIB // 2  # half of the ballast's smallest step
 _CHECK_EVERY_BYTES = 64 * KIB
@@ -58,7 +58,7 @@ class WriteThrottle:
         deadline = time.monotonic() + _MAX_WAIT_S
         shrunk_at_bytes = -math.inf
         while (left_bytes := self._space.refresh()[1] - 3 * pending_bytes) < wanted_bytes:
-            # It stops if a step has not helped, because another program may be taking the space.
+            # The ballast shrinks again only if that helped, because another program may be taking the space.
             if (
                 shrunk_at_bytes + _STEP_GAIN_BYTES < left_bytes < needed_bytes
                 and self._ballast.shrink()

@@ -191,9 +191,6 @@ class SimReclaimer:
     def start_if_idle(self) -> None:
         pass
 
-    def start_and_wait(self, timeout_s: float) -> None:
-        pass
-
     def stop(self, timeout_s: float) -> None:
         pass
 
