@@ -97,6 +97,13 @@ async def late_repair(work: Workload) -> None:
         await asyncio.sleep(LATE_S + 0.1)
         await work.delete("other", 2, KEY)
         collecting = asyncio.ensure_future(collect_tombstones(world))
+        while not world.faults["tombstone collected"]:
+            assert not late.done(), "the repair ended before the tombstone was collected"
+            # Only a synced tombstone is collected, and the drives' own sync may come too late.
+            for drive in world.room.drives.values():
+                for catalog in drive.catalogs.values():
+                    catalog.engine.sync_wal()
+            await asyncio.sleep(0.05)
         await late
         await work.read("reader", 4, KEY)
         collecting.cancel()

@@ -61,7 +61,7 @@ CONTROLS: dict[str, tuple[Plan, tuple[int, ...]]] = {
     "refusal": (contended("two nodes off", "off at a step"), (1, 2, 3)),
     "fence": (guided("late behind fence"), (1, 2, 3)),
     "predecessors": (guided("two half writes"), (2, 1, 3)),
-    "tombstone floor": (guided("late repair"), (2, 1, 3)),
+    "tombstone floor": (guided("late repair"), (1, 2, 3)),
     "taken once": (guided("late commit"), (1, 2, 3)),
     "forgotten": (guided("late and forgotten"), (1, 2, 3)),
 }
