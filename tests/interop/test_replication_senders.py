@@ -77,6 +77,7 @@ def test_all_nodes_send_within_a_limit_and_survive_the_loss_of_one(minio, victim
         cluster.command("jobs", "pause", "replication")
         written = write_versions(s3, bucket, "small", 30, 10 * KIB)
         written |= write_versions(s3, bucket, "large", 6, 300 * KIB)
+        cluster.wait_repaired()  # a write that left out a lagging node has no spare shard at 2+1
         cluster.command("jobs", "resume", "replication")
         cluster.until(lambda: list_senders(cluster) == [1, 2, 3], "each node to send")
         cluster.kill(victim)
