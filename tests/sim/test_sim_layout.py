@@ -100,7 +100,7 @@ def test_planned_changes_fail_no_request():
     operate(grow_and_shrink, nodes=1, drives=1, workers=2)
 
 
-@pytest.mark.ci_cases("cancel_a_fourth_node-1", "grow_when_full-1")
+@pytest.mark.ci_cases("cancel_a_fourth_node-1", "cancel_a_fourth_node-7", "grow_when_full-1")
 @pytest.mark.parametrize("seed", range(1, 21))
 @pytest.mark.parametrize("story", [grow_and_shrink, cancel_a_fourth_node, grow_when_full])
 def test_nodes_freeze_and_lose_power_at_each_revision(story, seed, monkeypatch):

@@ -490,6 +490,9 @@ class Membership:
         peer.detector.delays.record_delay(now, beat.rtt_ms / 1000)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000
+        if unseen_s and (stalled_s := self.event_loop_lag_s) > STANDSTILL_S:
+            # After a stall, heartbeats can be read before the tick that discounts it.
+            unseen_s = max(0.0, unseen_s - stalled_s)
         after = peer.detector.record_heartbeat(
             now, beat.lag_ms / 1000, unseen_s, is_idle=beat.is_idle
         )

@@ -267,6 +267,18 @@ def test_brief_stall_does_not_take_a_peer_offline_before_its_heartbeat_is_read()
     assert a.status("n2:9002") is PeerStatus.DEAD
 
 
+@pytest.mark.parametrize("stall_s", [2.0, 3.0, 12.0, 3600.0])
+def test_heartbeat_that_is_read_before_the_late_tick_blames_no_peer(stall_s: float) -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.0, a, b)
+    clock.now_s += stall_s
+    b.membership.update_peer_statuses()
+    a.membership.handle_heartbeat(b.membership.make_heartbeat("n1:9002"))
+    a.membership.update_peer_statuses()
+    assert a.changes[1:] == []
+
+
 def test_fast_restart_is_reported_as_offline_then_online() -> None:
     clock = ManualClock()
     a, b = pair(clock)
