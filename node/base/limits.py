@@ -260,6 +260,7 @@ LOCK_TABLE_ENTRIES = 200_000
 IDENTITY_REFRESH_INTERVAL_S = 1.5  # rereads the directory even without a notification
 IDENTITY_READ_MIN_INTERVAL_S = 0.1  # so that unknown keys cannot cause a flood of reads
 IDENTITY_CATCH_UP_TIMEOUT_S = 3.0  # for a notified node to apply a change
+IDENTITY_COPY_WAIT_S = 0.5  # how long a change waits for a node's local copy
 IDENTITY_STARTUP_QUORUM_TIMEOUT_S = 2.0  # then a starting node uses its local copy
 MAX_MFA_FAILURES = 5  # consecutive wrong codes before a device is rate-limited
 QUERY_BODY_BYTES = 256 * KIB  # a request of the IAM and STS APIs; a policy may be percent-encoded

@@ -33,6 +33,17 @@ def test_every_moment(layout: Layout, name: str) -> None:
         run_case(case)
 
 
+@pytest.mark.parametrize(
+    "case",
+    [
+        "identity-conversion/2x1/both/all:message:22:before:lost:early",
+        "identity-compaction/2x1/both/all:message:26:before:lost:late",
+    ],
+)
+def test_node_without_a_quorum_has_the_acknowledged_identities(case: str) -> None:
+    run_case(Case.parse(case))
+
+
 def test_object_and_part_that_share_a_file_are_rebuilt_with_it() -> None:
     """Rebuilding the file twice at the same time failed, so the drive got the records alone."""
     with mock.patch.object(KeyOps, "repair", autospec=True, side_effect=KeyOps.repair) as repair:

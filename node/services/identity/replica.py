@@ -4,7 +4,7 @@ One system document, read and replaced by quorum, holds the directory or the hea
 (node.services.identity.directory_store). The directory has that document's version.
 
 - Change: read, modify, replace if the version is unchanged, then notify the other nodes. The change is acknowledged
-  once a quorum of nodes has applied it.
+  once a quorum of nodes has applied it. Each node first waits briefly until the copy on its drives has the change.
 - Stale replica: heartbeats carry versions. A node that has seen a higher version reads the document before it
   authenticates a caller. If it cannot, it raises Unavailable (503) and never denies access.
 - Refresh: the document is read every IDENTITY_REFRESH_INTERVAL_S even without a notification, and once per tick on
@@ -430,10 +430,18 @@ class DirectoryReplica:
             revise, deadline, rewrite=rewrite, is_copy=is_copy, new_log=new_log
         )
         if is_stored:
+            stored_at = self._clock.monotonic()
             await announce_to_quorum(
                 self._broadcaster, self._clock, self.nodes, snapshot.version, deadline
             )
+            await self._wait_for_local_copy(snapshot.version, stored_at, deadline)
         return snapshot
+
+    async def _wait_for_local_copy(self, version: int, began: float, deadline: float) -> None:
+        """Otherwise a start without a quorum could revive a revoked key. A slow drive must not fail the change."""
+        wait_s = limits.IDENTITY_COPY_WAIT_S
+        until = min(began + wait_s, deadline - wait_s)
+        await self._copy.wait_for_write(version, until - self._clock.monotonic())
 
     def _install_own_change(self, snapshot: DirectorySnapshot, document: bytes) -> None:
         if snapshot.version > self._current_version():
@@ -447,8 +455,10 @@ class DirectoryReplica:
     async def handle_version_announcement(self, payload: bytes) -> bytes:
         """Applies a change that a peer announced, and responds with this node's version."""
         version = decode_version_announcement(payload)
-        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
+        began = self._clock.monotonic()
+        deadline = began + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.wait_for_version(version, deadline=deadline)
+        await self._wait_for_local_copy(version, began, deadline)
         return encode_version_announcement(found.version)
 
 

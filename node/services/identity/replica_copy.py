@@ -36,6 +36,7 @@ class ReplicaCopy:
         # The copy to write to the local drives.
         self._pending_copy: tuple[int, bytes, LogSegments | None] | None = None
         self._copy_task: asyncio.Task[None] | None = None
+        self._task_version = 0  # of the copy that this task writes
 
     async def load(self, is_superseded: Callable[[], bool]) -> None:
         """Loads the newest usable copy, unless a quorum read supersedes it first."""
@@ -74,9 +75,21 @@ class ReplicaCopy:
             self._copy_task is not None and not self._copy_task.done()
         ):
             return
+        self._task_version = self._pending_copy[0]
         self._copy_task = asyncio.get_running_loop().create_task(
             self._copies.write(*self._pending_copy), name="identity copy"
         )
+
+    async def wait_for_write(self, version: int, timeout_s: float) -> None:
+        """Waits until a write of this version has ended, if that takes less than `timeout_s`. It may have failed."""
+        if self._copy_task is None:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                if self._task_version < version:
+                    await asyncio.wait({self._copy_task})
+                    self.schedule_write()
+                await asyncio.wait({self._copy_task})
 
     async def close(self) -> None:
         if self._copy_task is not None:

@@ -114,6 +114,7 @@ class MemoryCopies:
         self.data = b""
         self.segments: dict[str, bytes] = {}
         self.working = True
+        self.write_s = 0.0
 
     async def read(self) -> tuple[bytes, ...]:
         return (self.data,) if self.working and self.data else ()
@@ -125,6 +126,8 @@ class MemoryCopies:
             return decode(self.segments[name]) if self.working else None
 
     async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
+        if self.write_s:
+            await asyncio.sleep(self.write_s)
         kept = {}
         with contextlib.suppress(HoldfastError, IamError):
             for number in segments.numbers if segments else ():

@@ -17,7 +17,13 @@ from node.base.errors import Unavailable
 from node.services.documents.store import SystemDocument
 from node.services.identity.directory_encryption import DOCUMENT, DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng, run_virtual
-from tests.unit.services.identity.identity_cluster import CLUSTER_ID, KEKS, IdentityCluster, change
+from tests.unit.services.identity.identity_cluster import (
+    CLUSTER_ID,
+    KEKS,
+    IdentityCluster,
+    MemoryCopies,
+    change,
+)
 
 
 def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]]) -> None:
@@ -93,6 +99,51 @@ def test_quorum_read_takes_precedence_over_the_local_copy() -> None:
         world.identity().start()
         with pytest.raises(AuthError, match="InvalidAccessKeyId"):
             await _name(world, key)
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize("write_s", [0.001, 0.2])
+@pytest.mark.parametrize("number", [1, 2, 4])
+def test_key_stays_disabled_if_the_power_fails_at_the_acknowledgement(number, write_s) -> None:
+    async def scenario(world: IdentityCluster) -> None:
+        for each in (1, 2, 3, 4):
+            world.identity(each).start()
+        world.node(number).drives.write_s = write_s
+        key = await world.new_key("ann")
+        await change(
+            world.identity(),
+            ops.set_access_key_status,
+            key[0],
+            KeyStatus.INACTIVE,
+            deadline=world.by(5),
+        )
+        name = world.names[number - 1]
+        survivor = MemoryCopies()
+        survivor.data = world.drives[name].data
+        world.drives[name] = survivor
+        world.offline.update(world.names)
+        world.store.reachable = False
+        world.restart(name).identity.start()
+        await asyncio.sleep(limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
+        assert world.node(number).replica.snapshot.version == 3
+        with pytest.raises((AuthError, Unavailable)):
+            await _name(world, key, number)
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize("timeout_s", [0.3, 5.0])
+def test_hung_copy_fails_no_change(timeout_s: float) -> None:
+    async def scenario(world: IdentityCluster) -> None:
+        world.node(1).drives.write_s = 3600.0
+        if timeout_s > 1:
+            world.node(2).drives.write_s = 3600.0
+        for name in ("ann", "bob"):
+            deadline = world.by(timeout_s)
+            await change(world.identity(), ops.add_user, name, now_s=1.0, deadline=deadline)
+            assert world.clock.monotonic() < deadline
+        assert world.node(2).replica.snapshot.version == 2
 
     run_scenario(scenario)
 
