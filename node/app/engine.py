@@ -287,8 +287,8 @@ class NodeEngine:
                 slot.drive, slot.slot_id, f"{erasure_set.index}-{position}"
             )
 
-    async def _on_identity_change(self, _context: object, payload: bytes) -> bytes:
-        return await self.identity.handle_version_announcement(payload)
+    async def _on_identity_change(self, context: CallContext, payload: bytes) -> bytes:
+        return await self.identity.handle_version_announcement(payload, context.deadline)
 
     async def _on_range_call(self, context: CallContext, payload: bytes) -> bytes:
         return await self.scheduler.dispatcher.handle_call(payload, context.deadline)

@@ -272,8 +272,8 @@ class WorkerSupervisor:
     def attach(self, engine: NodeEngine) -> None:
         """Starts passing key ranges, the cluster's format and the peers' changes on to the workers."""
 
-        async def on_identity_change(_context: CallContext, payload: bytes) -> bytes:
-            response = await engine.identity.handle_version_announcement(payload)
+        async def on_identity_change(context: CallContext, payload: bytes) -> bytes:
+            response = await engine.identity.handle_version_announcement(payload, context.deadline)
             await self._announce(MessageType.IDENTITY, payload)
             return response
 

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable
 
 import structlog
@@ -452,12 +453,15 @@ class DirectoryReplica:
         return -1 if self.snapshot is None else self.snapshot.version
 
     # ---- notifications from peers ---------------------------------------------------------------------
-    async def handle_version_announcement(self, payload: bytes) -> bytes:
-        """Applies a change that a peer announced, and responds with this node's version."""
+    async def handle_version_announcement(
+        self, payload: bytes, deadline: float = math.inf
+    ) -> bytes:
+        """Applies a change that a peer announced, and responds with this node's version. `deadline` is the peer's."""
         version = decode_version_announcement(payload)
         began = self._clock.monotonic()
-        deadline = began + limits.IDENTITY_CATCH_UP_TIMEOUT_S
-        found = await self.wait_for_version(version, deadline=deadline)
+        found = await self.wait_for_version(
+            version, deadline=began + limits.IDENTITY_CATCH_UP_TIMEOUT_S
+        )
         await self._wait_for_local_copy(version, began, deadline)
         return encode_version_announcement(found.version)
 

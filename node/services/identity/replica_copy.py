@@ -88,6 +88,8 @@ class ReplicaCopy:
             async with asyncio.timeout(timeout_s):
                 if self._task_version < version:
                     await asyncio.wait({self._copy_task})
+                    if self._copy_task.cancelled():  # by `close`, which writes the last copy
+                        return
                     self.schedule_write()
                 await asyncio.wait({self._copy_task})
 

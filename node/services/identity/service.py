@@ -8,6 +8,7 @@ Unavailable (503) rather than reporting a denial, an unknown key or a wrong sign
 from __future__ import annotations
 
 import hmac
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
@@ -111,8 +112,10 @@ class IdentityService:
         """Sets the number of voters, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
-    async def handle_version_announcement(self, payload: bytes) -> bytes:
-        return await self.replica.handle_version_announcement(payload)
+    async def handle_version_announcement(
+        self, payload: bytes, deadline: float = math.inf
+    ) -> bytes:
+        return await self.replica.handle_version_announcement(payload, deadline)
 
     # ---- authentication -------------------------------------------------------------------------------
     async def authenticate(

@@ -218,7 +218,7 @@ class Node:
                 continue
             try:
                 answer = await node.identity.handle_version_announcement(
-                    encode_version_announcement(version)
+                    encode_version_announcement(version), deadline
                 )
             except HoldfastError:
                 continue

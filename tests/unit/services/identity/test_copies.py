@@ -137,8 +137,7 @@ def test_key_stays_disabled_if_the_power_fails_at_the_acknowledgement(number, wr
 def test_hung_copy_fails_no_change(timeout_s: float) -> None:
     async def scenario(world: IdentityCluster) -> None:
         world.node(1).drives.write_s = 3600.0
-        if timeout_s > 1:
-            world.node(2).drives.write_s = 3600.0
+        world.node(2).drives.write_s = 3600.0
         for name in ("ann", "bob"):
             deadline = world.by(timeout_s)
             await change(world.identity(), ops.add_user, name, now_s=1.0, deadline=deadline)
