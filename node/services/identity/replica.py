@@ -439,7 +439,10 @@ class DirectoryReplica:
         return snapshot
 
     async def _wait_for_local_copy(self, version: int, began: float, deadline: float) -> None:
-        """Otherwise a start without a quorum could revive a revoked key. A slow drive must not fail the change."""
+        """Waits for the copy, because an old one could revive a revoked key at a start without a quorum.
+
+        The wait ends well before the deadline, so that a slow drive cannot fail a change that is already stored.
+        """
         wait_s = limits.IDENTITY_COPY_WAIT_S
         until = min(began + wait_s, deadline - wait_s)
         await self._copy.wait_for_write(version, until - self._clock.monotonic())

@@ -36,7 +36,8 @@ class ReplicaCopy:
         # The copy to write to the local drives.
         self._pending_copy: tuple[int, bytes, LogSegments | None] | None = None
         self._copy_task: asyncio.Task[None] | None = None
-        self._task_version = 0  # of the copy that this task writes
+        self._written_version = 0  # of the last write that ended, even if a drive failed
+        self._write_ended = asyncio.Event()
 
     async def load(self, is_superseded: Callable[[], bool]) -> None:
         """Loads the newest usable copy, unless a quorum read supersedes it first."""
@@ -75,23 +76,24 @@ class ReplicaCopy:
             self._copy_task is not None and not self._copy_task.done()
         ):
             return
-        self._task_version = self._pending_copy[0]
         self._copy_task = asyncio.get_running_loop().create_task(
-            self._copies.write(*self._pending_copy), name="identity copy"
+            self._write_until_current(), name="identity copy"
         )
 
+    async def _write_until_current(self) -> None:
+        written = None
+        while (copy := self._pending_copy) is not None and copy is not written:
+            await self._copies.write(*copy)
+            written, self._written_version = copy, copy[0]
+            self._write_ended.set()
+            self._write_ended.clear()
+
     async def wait_for_write(self, version: int, timeout_s: float) -> None:
-        """Waits until a write of this version has ended, if that takes less than `timeout_s`. It may have failed."""
-        if self._copy_task is None:
-            return
+        """Returns when a write of this version has ended, successfully or not, or after `timeout_s`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                if self._task_version < version:
-                    await asyncio.wait({self._copy_task})
-                    if self._copy_task.cancelled():  # by `close`, which writes the last copy
-                        return
-                    self.schedule_write()
-                await asyncio.wait({self._copy_task})
+                while self._pending_copy is not None and self._written_version < version:
+                    await self._write_ended.wait()
 
     async def close(self) -> None:
         if self._copy_task is not None:

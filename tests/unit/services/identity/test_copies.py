@@ -147,6 +147,18 @@ def test_hung_copy_fails_no_change(timeout_s: float) -> None:
     run_scenario(scenario)
 
 
+def test_slow_copy_catches_up_without_a_refresh() -> None:
+    async def scenario(world: IdentityCluster) -> None:
+        drives = world.node(1).drives
+        drives.write_s = 2.0
+        await world.new_key("ann")  # two changes, both acknowledged during the first write
+        await asyncio.sleep(2 * drives.write_s)
+        cipher = DirectoryCipher(KEKS, CLUSTER_ID, SeededRng(1))
+        assert cipher.decrypt_local_copy(drives.data)[0] == 2
+
+    run_scenario(scenario)
+
+
 def test_copy_older_than_a_peers_version_is_not_used() -> None:
     async def scenario(world: IdentityCluster) -> None:
         key = await _with_users(world)
