@@ -35,6 +35,8 @@ IN_CI = (
     "148acab1-one-drive",
     "148acab1-four-nodes",
     "148acab1-grown",
+    "59439053-one-drive",
+    "59439053-four-nodes",
 )
 
 pytestmark = [pytest.mark.ci_cases(*IN_CI), pytest.mark.timeout(300)]
@@ -175,8 +177,8 @@ def test_old_keys_locks_uploads_and_versions_keep_working(
     assert older["Body"].read() == before["Body"].read()
 
 
-# The stores of 0.3.0 already have a layout.
-@pytest.mark.ci_cases(*(case for case in IN_CI if not case.startswith("148acab1")))
+# Since 0.3.0, stores already have a layout.
+@pytest.mark.ci_cases(*(case for case in IN_CI if not case.startswith(("148acab1", "59439053"))))
 def test_finalizing_starts_the_layout_and_moves_no_shard(
     world: DevCluster, manifest: dict[str, Any]
 ) -> None:

@@ -14,7 +14,7 @@ from .harness import CLIENT_KEY, RELEASES, Released, flip_byte, recover
 STORES = sorted(f"{path.parent.name}/{path.stem}" for path in RELEASES.glob("*/*.json"))
 
 
-@pytest.mark.ci_cases("76d3550/four-nodes", "148acab1/grown")
+@pytest.mark.ci_cases("76d3550/four-nodes", "148acab1/grown", "59439053/one-node")
 @pytest.mark.parametrize("name", STORES)
 def test_every_version_returns_with_its_metadata(name, tmp_path, monkeypatch):
     monkeypatch.setattr(offline_catalog, "MAX_LOG_BYTES_IN_MEMORY", 0)
