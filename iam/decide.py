@@ -12,8 +12,8 @@
 A signed-in person has the policies of their `SignIn`, and those of the user who holds their keys (``own_keys``). An
 LDAP user also has those of their DN and of their groups' DNs (``ldap_mappings``).
 
-Temporary credentials from GetSessionToken need MFA for IAM actions, even root's, because they could otherwise
-create keys that outlive them.
+Whatever the policies say, a credential cannot perform an action by which it would exceed its own limits
+(``delegation``).
 
 Policies do not apply to root, so they cannot lock out every user. An account's owner may do anything in the account
 except cluster actions, and can always manage its own buckets' policies. ROOT_ACTIONS need root's own password.
@@ -32,6 +32,7 @@ from typing import NamedTuple
 
 from .actions import ROOT_ACTIONS
 from .canonical import format_iso_date
+from .delegation import find_refusal, find_role_refusal
 from .document import Document
 from .evaluate import (
     CompiledPolicy,
@@ -67,7 +68,6 @@ from .sized_cache import NameCache
 
 OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
 CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the default account only
-IDENTITY_ACTIONS = ("iam:", "organizations:")
 POLICY_ACTIONS = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 
 AnyPolicy = Document | CompiledPolicy
@@ -119,7 +119,7 @@ def authorize(
 
     The principal's condition keys (such as aws:username) are set here and override any in the request.
     """
-    if lacks_second_factor(principal, request.action):
+    if find_refusal(principal, request.action):
         return Decision.EXPLICIT_DENY
     if request.action.lower() in ROOT_ACTIONS:
         has_password = principal.is_root and principal.session is None
@@ -199,13 +199,6 @@ def combine_policies(
     return Decision.ALLOW if allowed else Decision.IMPLICIT_DENY
 
 
-def lacks_second_factor(principal: Principal, action: str) -> bool:
-    """Returns whether this is an IAM action by a GetSessionToken session that was issued without MFA."""
-    session = principal.session
-    by_own_key = session is not None and bool(session.parent) and not principal.mfa_s
-    return by_own_key and action.lower().startswith(IDENTITY_ACTIONS)
-
-
 def may_assume_role(
     directory: Directory,
     principal: Principal,
@@ -219,9 +212,9 @@ def may_assume_role(
     Within one account, a trust policy that names the principal is sufficient. One that names the account delegates
     the decision to that account's policies.
     """
-    if principal.sign_in is not None:  # the role's session would outlive the bounds of the sign-in
+    if find_role_refusal(principal):
         return False
-    if principal.kind is PrincipalKind.ROOT and not _policy_of_own_session(principal):
+    if principal.kind is PrincipalKind.ROOT:
         return True
     found = _get_cached_policies(directory, principal)
     if found is None:
@@ -229,8 +222,6 @@ def may_assume_role(
     arn = iam_arn(account, "role", role.name, role.path)
     request = Request(action, arn, {**context, "aws:ResourceAccount": account})
     resolved = _add_principal_condition_keys(principal, request, found.keys, account)
-    if not _all_allow(_load_credential_policies(principal), resolved):
-        return False
     trust = [load_trust_policy(role.trust, role.principals or ())]
     if evaluate(trust, resolved) is not Decision.ALLOW:
         return False

@@ -21,6 +21,10 @@ ACCOUNT_ID = "000000000000"  # the default account
 _OWNER_SEPARATOR = (
     "#"  # precedes the suffix of an owner name; a user with one in the name has a suffix
 )
+# Precedes the suffix of an account's owner name. It sorts before every character of a name, and it is not
+# _OWNER_SEPARATOR, by which 0.4.0 recognizes a user of the default account.
+ACCOUNT_SEPARATOR = "!"
+_SUFFIX_CHARACTERS = 17
 AWS = "aws"  # stands for the account in the ARNs of built-in policies
 
 
@@ -140,7 +144,7 @@ Holder = User | Group | Role
 def derive_unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
     """Returns an id that differs from that of any later entity with the same name."""
     seed = f"{prefix} {account} {name} {created_s!r}".encode()
-    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:17]
+    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:_SUFFIX_CHARACTERS]
 
 
 def principal_id(account: str, holder: Holder) -> str:
@@ -237,9 +241,26 @@ def unique_owner_name(user: User) -> str:
     return derive_unique_id(f"{user.name}{_OWNER_SEPARATOR}", ACCOUNT_ID, user.name, user.created_s)
 
 
+def unique_account_owner_name(name: str, first_key: AccessKey, created_s: float) -> str:
+    """The key's id is random, so the result is new even if the clock has been set back."""
+    return derive_unique_id(name + ACCOUNT_SEPARATOR, first_key.id, name, created_s)
+
+
+def is_unique_user_owner_name(owner: str) -> bool:
+    return _OWNER_SEPARATOR in owner
+
+
+def account_display_name(owner: str) -> str:
+    """Returns the name that an account was given. Accounts from before 0.5.0 have no suffix."""
+    end = -_SUFFIX_CHARACTERS - 1
+    return owner[:end] if owner[end : end + 1] == ACCOUNT_SEPARATOR else owner
+
+
 def owner_display_name(owner: str) -> str:
     """Returns an owner's display name. Two owners may share one, but their canonical ids differ."""
-    return owner.rsplit(_OWNER_SEPARATOR, 1)[0]
+    if _OWNER_SEPARATOR in owner:
+        return owner.rsplit(_OWNER_SEPARATOR, 1)[0]
+    return account_display_name(owner)
 
 
 class Principal(msgspec.Struct, frozen=True, kw_only=True):
@@ -253,6 +274,7 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
     mfa_s: float = 0.0  # when it authenticated with MFA, or 0
     session: Session | None = None  # set for temporary credentials
     key_policy: str = ""  # the policy of the access key that it used
+    key_expires_s: float = 0.0  # when that key stops working; 0: never
     sign_in: SignIn | None = None
     default_policies: Mapping[
         str, Policy
@@ -317,9 +339,13 @@ class AccountRecord(msgspec.Struct, frozen=True, kw_only=True):
     """An additional account without its identities."""
 
     id: str  # 12 digits
-    name: str
+    name: str  # the owner name, which no other account ever has
     access_keys: tuple[AccessKey, ...] = ()
     created_s: float
+
+    @property
+    def display_name(self) -> str:
+        return account_display_name(self.name)
 
 
 class AccountDocument(AccountRecord, frozen=True, kw_only=True):

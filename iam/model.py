@@ -5,14 +5,14 @@ sorted rows (``iam.rows``) that successive versions share. A `DirectoryView` hol
 a change costs the same whatever the number of identities.
 
 The top-level directory is the default account's, and each other account has a nested one. Buckets and objects are
-owned by a name: "root", the owner name of a user in the default account, or an account name.
+owned by a name: "root", or the owner name of an account or of a user in the default account.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Set
 from functools import cached_property
-from itertools import chain
+from itertools import chain, takewhile
 from typing import Any
 
 import msgspec
@@ -20,6 +20,7 @@ import msgspec
 from . import rows as layout
 from .entities import (
     ACCOUNT_ID,
+    ACCOUNT_SEPARATOR,
     ANONYMOUS,
     AWS,
     BUILT_IN_POLICIES,
@@ -44,6 +45,7 @@ from .entities import (
     Role,
     Tags,
     User,
+    account_display_name,
     build_signed_in_principal,
     canonical_id,
     derive_unique_id,
@@ -74,10 +76,14 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     """An additional account, with its own identities and with access keys that have full access to it."""
 
     id: str  # 12 digits
-    name: str
+    name: str  # the owner name, which no other account ever has
     access_keys: tuple[AccessKey, ...] = ()
     created_s: float
     identities: Directory
+
+    @property
+    def display_name(self) -> str:
+        return account_display_name(self.name)
 
     def to_document(self) -> AccountDocument:
         fields = msgspec.structs.asdict(self)
@@ -88,8 +94,8 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
 class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """All identities of one account. The default account's directory also contains the other accounts.
 
-    ``version`` increases by one with each change. ``owner`` is the account name, and is empty in the default
-    account, whose users are owners themselves. Each change builds all fields again, unless this is a `DirectoryView`.
+    ``version`` increases by one with each change. ``owner`` is the account's owner name, and is empty in the
+    default account, whose users are owners themselves. Each change builds all fields again, unless this is a `DirectoryView`.
     """
 
     version: int = 0
@@ -243,8 +249,9 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self._open_table(layout.MASTER_KEYS)
 
     def list_owner_spellings(self, name: str) -> set[str]:
-        """Returns the `owner_names` that equal `name` if case is ignored."""
+        """Returns the `owner_names` and the accounts' display names that equal `name` if case is ignored."""
         found = {*self.user_index.list_spellings(name), *self.account_index.list_spellings(name)}
+        found.update(map(account_display_name, self._list_suffixed_accounts(name)))
         found.update(self._list_names(Index.RESERVED_NAMES, name.lower()))
         return found | {ROOT.name} if name.lower() == ROOT.name else found
 
@@ -310,6 +317,22 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @property
     def account_records(self) -> Table[AccountRecord]:
         return self._open_table(layout.ACCOUNTS)
+
+    def find_account(self, name: str) -> Account | None:
+        """Returns the account with this display name or owner name."""
+        spellings = self._list_suffixed_accounts(name)
+        owners = (name, *(each for each in spellings if account_display_name(each) == name))
+        return next(filter(None, map(self.account_index.get, owners)), None)
+
+    def _list_suffixed_accounts(self, name: str) -> list[str]:
+        """Returns the owner names with a suffix whose display name equals `name` if case is ignored."""
+        prefix = name.lower() + ACCOUNT_SEPARATOR
+        later = self.account_records.iter_names_ignoring_case(prefix)
+        return list(takewhile(lambda each: each.lower().startswith(prefix), later))
+
+    def iter_accounts_after(self, name: str) -> Iterator[AccountRecord]:
+        """Yields the accounts whose display names follow `name`, in order."""
+        return self.account_records.iter_after(f"{name}{ACCOUNT_SEPARATOR}~")  # after every suffix
 
     @cached_property
     def has_other_accounts(self) -> bool:
@@ -406,7 +429,11 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if user is None:
             arn = f"arn:aws:iam::{account}:root"
             principal = Principal(
-                kind=PrincipalKind.OWNER, name=owner, arn=arn, account=account, owner=owner
+                kind=PrincipalKind.OWNER,
+                name=account_display_name(owner),
+                arn=arn,
+                account=account,
+                owner=owner,
             )
             return Credential(
                 principal=principal,
@@ -421,6 +448,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             account=account,
             owner=owner or user.stable_name,
             key_policy=key.policy,
+            key_expires_s=key.expires_s,
         )
         if key.provider:
             sign_in = user.find_sign_in(key.provider)

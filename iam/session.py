@@ -69,6 +69,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
     sign_in: SignIn | None = None  # instead of a parent or a role
     holder_created_s: float = 0.0  # the session ends with the person's user; 0 if there was none
+    is_login: bool = False  # a person's login to the console, which never reveals the secret
 
     @property
     def has_session_policies(self) -> bool:

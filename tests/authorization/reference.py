@@ -21,6 +21,7 @@ class Rule(Enum):
     INVALID_CREDENTIALS = "deny: the credentials are disabled, expired or deleted"
     ROOT = "allow: root"
     IAM_WITHOUT_MFA = "deny: GetSessionToken credentials need MFA for IAM"
+    NARROWED = "deny: a credential with its own policy changes no identity and assumes no role"
     FOREIGN_BUCKET_POLICY = "deny: only a bucket's account manages its policy"
     NO_LOCKOUT = "allow: an account's owner always manages its bucket policies"
     RESOURCE_DENY = "deny: a Deny in the bucket or trust policy"
@@ -75,6 +76,10 @@ def decide(caller, access):
     # AWS, "GetSessionToken".
     if caller.kind == "token" and access.action.startswith("iam:") and not caller.has_mfa:
         return Rule.IAM_WITHOUT_MFA
+    # Deviation: what it created would not have that policy.
+    is_narrowed = caller.key_policies or caller.session_policies
+    if is_narrowed and access.action in ("iam:UntagUser", "sts:AssumeRole"):
+        return Rule.NARROWED
     # AWS, "PutBucketPolicy". An account's owner is what AWS calls its root user.
     if access.action in POLICY_ACTIONS and not same_account:
         return Rule.FOREIGN_BUCKET_POLICY

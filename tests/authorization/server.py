@@ -109,8 +109,14 @@ class Server:
 
     def admin(self, path, body=b""):
         """Sends a POST to the admin API as root, and returns its JSON response."""
-        signer, headers = S3SigV4Auth(ROOT, "s3", "us-east-1"), {"Content-Type": "application/json"}
-        return _send(self._console, signer, "POST", f"/admin/v1{path}", body, headers).json()
+        return self.admin_as(ROOT, "POST", path, body).json()
+
+    def admin_as(self, credentials, method, path, body=b""):
+        if isinstance(body, dict):
+            body = json.dumps(body).encode()
+        signer = S3SigV4Auth(credentials, "s3", "us-east-1")
+        headers = {"Content-Type": "application/json"}
+        return _send(self._console, signer, method, f"/admin/v1{path}", body, headers)
 
     def minio_admin(self, credentials, method, path, body=b""):
         """Sends a request as `mc admin` does, which encrypts JSON bodies."""

@@ -1,6 +1,6 @@
 """Negative controls: each plants one fault in the product, and the comparison must find it.
 
-This is the only module of the package that may import `iam`.
+Only the modules that plant faults may import `iam`.
 """
 
 import pytest

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from iam.delegation import explain_denial
 from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
@@ -240,7 +241,8 @@ class IamApi:
             raise IamApiError(
                 "AccessDenied",
                 f"User: {call.caller.principal.arn} is not authorized to perform: "
-                f"{authorization.describe_denied_permission(spec, denied)}",
+                f"{authorization.describe_denied_permission(spec, denied)}"
+                f"{explain_denial(call.caller.principal, denied.action)}",
             )
 
 

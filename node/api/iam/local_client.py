@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from iam import own_keys
+from iam import delegation, own_keys
 from iam.errors import AuthError
 from iam.minio.requests import OPERATION
 from iam.model import AccessKey, Directory, User, iam_arn
@@ -51,7 +51,13 @@ class AuthorizedDirectory:
 
     def require_allowed(self, action: str, **given: str) -> None:
         if not self.is_allowed(action, **given):
-            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+            raise _build_denial(self._call, action)
+
+    def require_secrets_allowed(self, user: str) -> None:
+        """Reading a user's secret keys is as good as creating a key for them that never expires."""
+        self.require_allowed("iam:CreateAccessKey", UserName=user)
+        if reason := delegation.find_lasting_refusal(self._call.caller.principal):
+            raise AuthError("AccessDenied", f"Access Denied: {reason}, such as secret keys")
 
     def require_allowed_in(
         self, directory: Directory, action: str, given: Mapping[str, Any]
@@ -62,7 +68,7 @@ class AuthorizedDirectory:
         if boundary := given.get("BoundaryName"):
             given = {**given, "PermissionsBoundary": _policy_arn(directory, boundary)}
         if not _is_action_allowed(replace(self._call, directory=directory), action, given):
-            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+            raise _build_denial(self._call, action)
 
     def get_identity_arn(self, kind: str, name: str) -> str:
         return _identity_arn(self.directory, kind, name)
@@ -133,8 +139,10 @@ class LocalIamClient:
         call = await self._build_request(scope, caller, deadline)
         wanted = action if isinstance(action, str) else action(call.account_directory)
         if not _is_action_allowed(call, wanted, given):
+            if isinstance(action, str):
+                raise _build_denial(call, action)
             # An action that depends on the directory would reveal what exists in it.
-            reason = f": {action} is not allowed" if isinstance(action, str) else ""
+            reason = delegation.explain_denial(caller.principal, wanted)
             raise AuthError("AccessDenied", f"Access Denied{reason}")
         return AuthorizedDirectory(call, wanted)
 
@@ -156,14 +164,14 @@ class LocalIamClient:
             for name, value in given.items()
         }
         if not _is_action_allowed(call, action, given):
-            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+            raise _build_denial(call, action)
         return await row.handler(replace(call, params=given)) or {}
 
     async def assume_role(
         self, scope: Scope, login: LoginResult, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
         """Assumes a role with an OpenID Connect token for as long as allowed. Returns the credential and its token."""
-        call = await self._build_request(scope, ANONYMOUS_CALLER, deadline)
+        call = await self._build_login_request(scope, deadline)
         found = call.account_directory.role_index.get(role)
         given = {
             "RoleArn": _identity_arn(call.account_directory, "role", role),
@@ -184,7 +192,7 @@ class LocalIamClient:
             "WebIdentityAccessToken": login.access_token,
             "DurationSeconds": limits.SESSION_S,
         }
-        call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
+        call = replace(await self._build_login_request(scope, deadline), params=given)
         result = await sign_on.sign_in_with(call, provider, may_shorten=True)
         return await self._open_session(result, deadline)
 
@@ -197,7 +205,7 @@ class LocalIamClient:
             "LDAPPassword": password,
             "DurationSeconds": limits.SESSION_S,
         }
-        call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
+        call = replace(await self._build_login_request(scope, deadline), params=given)
         result = await ldap_sign_on.sign_in_with_password(call, may_shorten=True)
         return await self._open_session(result, deadline)
 
@@ -227,8 +235,16 @@ class LocalIamClient:
             context=self._condition_keys(scope),
         )
 
+    async def _build_login_request(self, scope: Scope, deadline: float) -> IamRequest:
+        return replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), is_login=True)
+
     def _condition_keys(self, scope: Scope) -> dict[str, str]:
         return authorization.global_condition_keys(scope, self._trusted_proxies, self._clock.now())
+
+
+def _build_denial(call: IamRequest, action: str) -> AuthError:
+    reason = delegation.explain_denial(call.caller.principal, action)
+    return AuthError("AccessDenied", f"Access Denied: {action} is not allowed{reason}")
 
 
 def _is_action_allowed(call: IamRequest, action: str, given: Mapping[str, str]) -> bool:

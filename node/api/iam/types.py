@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Concatenate
 
-from iam import own_keys
+from iam import delegation, own_keys
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
 from iam.rows import fold
 from iam.tables import Table
@@ -31,6 +31,7 @@ class IamRequest:
     deadline: float
     now_s: float
     context: Mapping[str, str] = field(default_factory=dict)  # condition keys
+    is_login: bool = False  # a person logs in to the console
 
     def __getitem__(self, name: str) -> Any:
         return self.params[name]
@@ -118,6 +119,7 @@ class IamRequest:
 
         def change(old: Directory) -> Directory:
             new, principal = modify(old, *args, **kwargs), self.caller.principal
+            delegation.check_new_keys(old, new, principal)
             return own_keys.bind_keys(old, new, principal) if principal.sign_in else new
 
         return await self.identity.directory_writer.modify_account(

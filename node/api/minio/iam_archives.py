@@ -26,7 +26,7 @@ async def export_archive(call: MinioAdminRequest) -> bytes:
     allowed = await authorize_archive(call)
     allowed.require_allowed("iam:ListGroups")
     async for name in iter_in_steps(allowed.directory.user_index):
-        allowed.require_allowed("iam:CreateAccessKey", UserName=name)
+        allowed.require_secrets_allowed(name)
     async for name in iter_in_steps(allowed.directory.custom_policy_index):
         allowed.require_allowed("iam:GetPolicyVersion", PolicyName=name)
     return await run_in_steps(minio_archive.write_archive(allowed.directory))

@@ -43,12 +43,10 @@ async def authorize_new_key(
     given = {"KeyExpiry": str(expires_s)}
     allowed.require_allowed("iam:CreateAccessKey", UserName=ANY_HOLDER, **given)
     ldap_lookups.require_default_account(allowed)
-    is_restricted = principal.session is not None and principal.session.has_session_policies
-    if is_restricted or (principal.sign_in and not own_keys.may_manage_own_keys(principal)):
+    if principal.sign_in and not own_keys.may_manage_own_keys(principal):
         raise AuthError(
             "AccessDenied",
-            "Access Denied: an LDAP or OpenID user's key, or a session with a session policy, "
-            "cannot create the access keys of LDAP users",
+            "Access Denied: an LDAP or OpenID user's key cannot create the access keys of LDAP users",
         )
     user = await ldap_lookups.look_up_user(ldap, name, call.deadline)
     before, service = allowed.directory, ldap_lookups.require_configured(ldap)

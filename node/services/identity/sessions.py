@@ -8,6 +8,7 @@ removed.
 from __future__ import annotations
 
 import hmac
+import math
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
 from typing import Protocol
@@ -67,7 +68,9 @@ class SessionTokenService:
     ) -> tuple[Session, str]:
         """Issues a session with the caller's own permissions, limited by `policy`, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
-        session = self._new_session(duration_s)
+        # The session ends with the key in any case. The end of a person's key moves with their logins.
+        key_expires_s = 0.0 if parent.caller.principal.sign_in else parent.expires_s
+        session = self._new_session(duration_s, key_expires_s or math.inf)
         proof = compute_parent_key_mac(parent.secret, session.access_key_id, policy)
         return self._issue_token(
             session,
@@ -90,9 +93,11 @@ class SessionTokenService:
         claims: Mapping[str, str | tuple[str, ...]] | None = None,
         mfa_s: float = 0.0,
         transitive: tuple[str, ...] = (),
+        latest_expiry_s: float = math.inf,
+        is_login: bool = False,
     ) -> tuple[Session, str]:
         return self._issue_token(
-            self._new_session(duration_s),
+            self._new_session(duration_s, latest_expiry_s),
             account=account,
             role=role.name,
             role_created_s=role.created_s,
@@ -102,26 +107,34 @@ class SessionTokenService:
             claims=claims or {},
             mfa_s=mfa_s,
             transitive=transitive,
+            is_login=is_login,
         )
 
     def issue_for_sign_in(
-        self, sign_in: SignIn, holder: User | None, duration_s: float, policy: str
+        self,
+        sign_in: SignIn,
+        holder: User | None,
+        duration_s: float,
+        policy: str,
+        *,
+        is_login: bool = False,
     ) -> tuple[Session, str]:
         return self._issue_token(
             self._new_session(duration_s),
             sign_in=sign_in,
             holder_created_s=0.0 if holder is None else holder.created_s,
             policy=policy,
+            is_login=is_login,
         )
 
-    def _new_session(self, duration_s: float) -> Session:
+    def _new_session(self, duration_s: float, latest_expiry_s: float = math.inf) -> Session:
         now_s = self._clock.now()
         return Session(
             access_key_id="HT"
             + generate_access_key_id(self._rng.bytes(ACCESS_KEY_ID_RANDOM_BYTES))[2:],
             secret=generate_secret_key(self._rng.bytes(SECRET_KEY_RANDOM_BYTES)),
             issued_s=now_s,
-            expires_s=now_s + duration_s,
+            expires_s=min(now_s + duration_s, latest_expiry_s),
         )
 
     def _issue_token(self, session: Session, **fields: object) -> tuple[Session, str]:

@@ -142,7 +142,9 @@ class SignOnRules:
             return found
         if (principal := self._apply_settings(directory, found.principal)) is None:
             return None
-        return replace(found, principal=principal, expires_s=self._bound(found.expires_s, sign_in))
+        expires_s = self._bound(found.expires_s, sign_in)
+        principal = replace(principal, key_expires_s=expires_s)
+        return replace(found, principal=principal, expires_s=expires_s)
 
     def get_key_expiry(self, user: User, key: AccessKey) -> float:
         """Returns when a key stops unless its user signs in again, or 0 for never."""

@@ -175,7 +175,7 @@ def test_a_session_policy_only_narrows() -> None:
     assert authorize(directory, assumed(policy=policy("Allow", "s3:Get*")), PUT) is NOTHING
     assert authorize(directory, assumed(policy=policy("Deny", "s3:Put*")), PUT) is DENY
     assert (
-        authorize(directory, assumed(policy=policy("Allow", "*")), Request("iam:X", "*")) is NOTHING
+        authorize(directory, assumed(policy=policy("Allow", "*")), Request("kms:X", "*")) is NOTHING
     )
     assert authorize(directory, assumed(policies=("readonly",)), GET) is ALLOW
     assert authorize(directory, assumed(policies=("readonly",)), PUT) is NOTHING

@@ -108,7 +108,7 @@ async def _read_page(
     async for entity in iter_in_steps(tables[kind].iter_after(after)):
         target = {_NAME_PARAMETERS[kind]: entity.name}
         if with_secrets:
-            allowed.require_allowed("iam:CreateAccessKey", **target)
+            allowed.require_secrets_allowed(entity.name)
         declared = declare_entity(directory, kind, entity.name, with_secrets=with_secrets)
         entities[entity.name] = fields = msgspec.to_builtins(declared)
         for field, action in _READ_ACTIONS[kind]:

@@ -36,7 +36,7 @@ async def create_key(call: IamRequest) -> Element:
 async def list_keys(call: IamRequest) -> Element:
     if _targets_account_keys(call):
         name = call.caller.name
-        keys = call.directory.account_index[name].access_keys
+        keys = call.directory.account_index[call.caller.owner].access_keys
     else:
         name = call.target_user_name
         keys = own_keys.list_keys(call.account_directory, call.caller.principal, name)
@@ -52,7 +52,7 @@ async def get_key_last_used(call: IamRequest) -> Element:
     if (found := directory.key_index.get(wanted)) is not None:
         name = found[0].name
     elif account is not None and any(key.id == wanted for key in account.access_keys):
-        name = account.name
+        name = account.display_name
     else:
         raise NoSuchAccessKey(wanted)
     uses = await call.identity.key_usage.read_last_used([wanted], deadline=call.deadline)

@@ -89,7 +89,7 @@ async def issue_credentials(
         raise AuthError("AccessDenied", f"The user {holder.name} ({sign_in.name}) is disabled.")
     longest_s = min(provider.longest_session_s, math.inf if holder else _WITHOUT_USER_S)
     session, token = identity.token_service.issue_for_sign_in(
-        carried, holder, min(duration_s, longest_s), policy
+        carried, holder, min(duration_s, longest_s), policy, is_login=call.is_login
     )
     audit.record_caller(arn, session.access_key_id)
     sessions.check_token_size(token)

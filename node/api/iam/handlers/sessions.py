@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from iam import decide
+from iam import decide, delegation
 from iam.document import PolicyKind
 from iam.errors import AuthError
 from iam.evaluate import Decision, Request, evaluate, load_policy
@@ -71,10 +71,11 @@ async def assume_role(call: IamRequest) -> Element:
         for action in _actions_to_authorize("sts:AssumeRole", tags)
     ):
         # The error does not reveal whether the role exists, since it may belong to another account.
+        reason = delegation.find_role_refusal(principal)
         raise IamApiError(
             "AccessDenied",
             f"User: {principal.arn} is not authorized to perform: sts:AssumeRole on resource: "
-            f"{call['RoleArn']}",
+            f"{call['RoleArn']}{reason and f' because {reason}'}",
         )
     longest_s = _HOUR_S if principal.session else role.max_session_s
     claims = _principal_tag_condition_keys(tags)
@@ -224,6 +225,8 @@ def _issue_role_session(
         claims=claims,
         mfa_s=mfa_s,
         transitive=transitive,
+        latest_expiry_s=delegation.get_expiry(call.caller.principal),
+        is_login=call.is_login,
     )
     check_token_size(token)
     return {
