@@ -459,7 +459,8 @@ def _load_session_policies(
     directory: Directory, principal: Principal, session: Session
 ) -> list[CompiledPolicy]:
     index = directory.directories_by_account[principal.account].policy_index
-    texts = [index[name].document for name in session.policies if name in index]
+    named = filter(None, map(index.get, session.policies))
+    texts = [p.document for p in named if session.is_session_policy(p.name, p.created_s)]
     return [load_policy(text) for text in (session.policy, *texts) if text]
 
 

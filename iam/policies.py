@@ -49,14 +49,16 @@ def check_policy_name(name: str, document: str) -> None:
     check_name(_MINIO_POLICY_NAME if is_minio else OTHER_NAME, "policy", name)
 
 
-def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
+def put_policy(
+    directory: Directory, name: str, document: str | bytes, *, now_s: float = 0.0
+) -> Directory:
     """Creates or replaces a managed policy. Raises MalformedPolicy for an invalid document."""
     check_name(OTHER_NAME, "policy", name)
     text = parse_submitted_policy(document).text
     if name in directory.policy_index:
         old = get_custom_policy(directory, name)
         return replace_policy(directory, msgspec.structs.replace(old, document=text))
-    return add_policy(directory, Policy(name=name, document=text))
+    return add_policy(directory, Policy(name=name, document=text, created_s=now_s))
 
 
 def add_policy(directory: Directory, policy: Policy) -> Directory:

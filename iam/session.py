@@ -65,6 +65,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     # Session policies: an inline document, and names of managed policies in the role's account.
     policy: str = ""
     policies: tuple[str, ...] = ()
+    policies_created_s: tuple[float, ...] = ()  # of `policies`; empty in tokens before 0.5.0
     claims: Mapping[str, str | tuple[str, ...]] = {}  # condition keys of a web identity, and tags
     transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
     sign_in: SignIn | None = None  # instead of a parent or a role
@@ -74,6 +75,12 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def has_session_policies(self) -> bool:
         return bool(self.policy or self.policies)
+
+    def is_session_policy(self, name: str, created_s: float) -> bool:
+        """Distinguishes one of `policies` from a later policy of the same name."""
+        if not self.policies_created_s:
+            return created_s <= self.issued_s
+        return created_s == self.policies_created_s[self.policies.index(name)]
 
     narrowed = has_session_policies  # former name
 

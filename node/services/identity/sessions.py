@@ -16,7 +16,7 @@ from typing import Protocol
 import msgspec
 
 from iam.errors import AuthError
-from iam.model import ROOT, Directory, Principal, PrincipalKind, Role, User
+from iam.model import ROOT, Directory, Policy, Principal, PrincipalKind, Role, User
 from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     NONCE_BYTES,
@@ -89,7 +89,7 @@ class SessionTokenService:
         duration_s: int,
         *,
         policy: str = "",
-        policies: tuple[str, ...] = (),
+        policies: tuple[Policy, ...] = (),
         claims: Mapping[str, str | tuple[str, ...]] | None = None,
         mfa_s: float = 0.0,
         transitive: tuple[str, ...] = (),
@@ -103,7 +103,8 @@ class SessionTokenService:
             role_created_s=role.created_s,
             name=name,
             policy=policy,
-            policies=policies,
+            policies=tuple(each.name for each in policies),
+            policies_created_s=tuple(each.created_s for each in policies),
             claims=claims or {},
             mfa_s=mfa_s,
             transitive=transitive,

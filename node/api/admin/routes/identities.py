@@ -318,7 +318,7 @@ def _add_policy_routes(router: APIRouter, access: AccessControl) -> None:
             taken = not replace and policy.name in directory.policy_index
             if taken or action(directory) != allowed.action:  # lost a race with another request
                 raise PolicyExists(policy.name)
-            return policy_changes.put_policy(directory, policy.name, text)
+            return policy_changes.put_policy(directory, policy.name, text, now_s=allowed.now_s)
 
         await allowed.update(store)
         return models.Policy(name=policy.name, document=json.loads(text))

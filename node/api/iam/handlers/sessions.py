@@ -213,7 +213,7 @@ def _issue_role_session(
     if policy:
         parse_submitted_policy(policy)
     named = tuple(
-        policy_by_arn(identities, each.get("arn", "")).name for each in call.get("PolicyArns") or ()
+        policy_by_arn(identities, each.get("arn", "")) for each in call.get("PolicyArns") or ()
     )
     session, token = call.identity.token_service.issue_for_role(
         account,
