@@ -50,7 +50,7 @@ def find_refusal(principal: Principal, action: str) -> str:
     if not action.startswith(_IDENTITY_ACTIONS):
         return ""
     if session is not None and session.parent and not principal.mfa_s:  # as at AWS
-        return "temporary credentials that come from an access key need MFA for this"
+        return "temporary credentials without a role or an MFA code cannot use IAM"
     if is_narrowed(principal) and not action.startswith(_GRANT_NOTHING):
         return f"{_NARROWED} cannot change identities or pass roles"
     return find_lasting_refusal(principal) if action in _NEVER_EXPIRE else ""

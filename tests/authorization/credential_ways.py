@@ -197,6 +197,9 @@ def config_export(store, caller, _):
 
 def mc_export(store, caller, _):
     user, _ = store.add_user()
+    for each in store.server.admin_as(ROOT, "GET", "/users").json()["users"]:
+        if each["name"].startswith("payroll-key-"):  # an archive cannot store their path
+            store.server.admin_as(ROOT, "DELETE", f"/users/{each['name']}").checked()
     archive = done(store.server.minio_admin(caller, "GET", "export-iam")).body
     keys = json.loads(zipfile.ZipFile(io.BytesIO(archive)).read("iam-assets/svcaccts.json"))
     return store.hold(user, f"{user}-key", keys[f"{user}-key"]["secretKey"])

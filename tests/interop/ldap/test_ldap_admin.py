@@ -226,6 +226,24 @@ def test_keys_and_restricted_sessions_create_no_keys(node, slapd):
             assert get_outcome(node, f"{KEY} create s {target}", keys) == "AccessDenied"
 
 
+def test_only_a_console_login_gives_others_a_key_that_outlives_it(node, slapd):
+    slapd.add_user("joy")
+    node.command("policy", "attach", "admin", "--ldap-user", "joy")
+    add_user(node, "app")
+    session = log_in(node, "joy")
+    assert get_outcome(node, f"{KEY} create s {GIVEN} joy-1", session) == "success"
+    for keys in (session, ("joy-1", SECRET)):
+        assert get_outcome(node, "admin accesskey create s app", keys) == "AccessDenied"
+    short = "admin accesskey create s app --expiry-duration 20m"
+    assert get_outcome(node, short, session) == "success"
+    with httpx.Client(base_url=node.console, trust_env=False, timeout=60) as client:
+        login = client.post("/api/login", json={"access_key": "joy", "secret_key": PASSWORD})
+        made = client.post(
+            "/admin/v1/users/app/keys", headers={"x-csrf-token": login.json()["csrf"]}
+        )
+    assert made.raise_for_status().json()["expires_s"] is None
+
+
 def test_mappings_survive_an_export_and_an_apply(servers, slapd):
     first, second = start_holdfast(servers, slapd), holdfast.Holdfast(servers, drives=1)
     dn = slapd.add_user("joe")

@@ -162,6 +162,9 @@ def test_mfa_device_and_conditions(ahead: S3TestServer, iam: Any) -> None:
     session = session_of(sts.get_session_token(**given))
     s3 = ahead.client("s3", *session)
     s3.list_buckets()
+    # Such a user has no other way to replace their key.
+    with_mfa = ahead.client("iam", *session)
+    with_mfa.delete_access_key(AccessKeyId=with_mfa.create_access_key()["AccessKey"]["AccessKeyId"])
     assert error_of(sts.get_session_token, **given) == refused, "a code is taken once"
     assert error_of(sts.get_session_token, **serial) == ("ValidationError", 400)
     assert (
