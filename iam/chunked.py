@@ -296,5 +296,4 @@ class ChunkedDecoder:
             raise AuthError(
                 "SignatureDoesNotMatch",
                 "The signature of a chunk does not match the one we calculated.",
-                {"SignatureProvided": given},
             )

@@ -187,16 +187,15 @@ def _split_authorization_header(value: str) -> dict[str, str]:
         if algorithm == "AWS":
             hint = "S3 requests may use it if the server has HOLDFAST_COMPATIBILITY=minio."
             raise AuthError("InvalidRequest", f"{V2_MESSAGE} {hint}")
-        if algorithm.startswith("AWS4-"):
+        if re.fullmatch("AWS4-[A-Z0-9-]+", algorithm):
             raise AuthError(
                 "InvalidRequest",
                 f"The authorization mechanism {algorithm} is not supported. "
                 "Please use AWS4-HMAC-SHA256.",
             )
+        # No ArgumentValue: a header without a scheme is all token.
         raise AuthError(
-            "InvalidArgument",
-            "Unsupported Authorization Type",
-            {"ArgumentName": "Authorization", "ArgumentValue": algorithm},
+            "InvalidArgument", "Unsupported Authorization Type", {"ArgumentName": "Authorization"}
         )
     fields: dict[str, str] = {}
     for field in rest.split(","):

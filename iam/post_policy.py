@@ -21,6 +21,7 @@ from .canonical import ALGORITHM, TERMINATOR, sign_string, signing_key
 from .claim import Authentication, AuthKind, signature_mismatch_error
 from .claim_parser import split_credential
 from .errors import AuthError
+from .redaction import HIDDEN, is_secret_field
 
 MAX_POLICY_BYTES = 20 * 1024
 MAX_CONDITIONS = 256
@@ -124,7 +125,7 @@ def verify_post_policy(
             f"'{service}'"
         )
     if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
-        raise signature_mismatch_error(auth, encoded)
+        raise signature_mismatch_error(auth, HIDDEN)  # the policy repeats the session token
     document = _decode_policy(encoded)
     expires_s = _parse_expiration(document.get("expiration"))
     if now_s >= expires_s:
@@ -188,7 +189,8 @@ def _check_conditions(
             else all(item.strip().startswith(second) for item in items)
         )
         if not held:
-            raise _access_denied_error(f"Policy Condition failed: {json.dumps(condition)[:1024]}")
+            shown = [operator, first, HIDDEN] if is_secret_field(name) else condition
+            raise _access_denied_error(f"Policy Condition failed: {json.dumps(shown)[:1024]}")
         covered.add(name)
     for name in fields:
         if name not in covered and name not in _NOT_COVERED and not name.startswith("x-ignore-"):

@@ -18,6 +18,7 @@ from urllib.parse import unquote
 from .canonical import format_iso_date
 from .claim import V2_MESSAGE, Authentication, AuthKind, RequestParts, signature_mismatch_error
 from .errors import AuthError
+from .redaction import HIDDEN, is_secret_header
 
 FIELDS = frozenset({"AWSAccessKeyId", "Expires", "Signature", "content-type", "content-md5"})
 _SIGNED = frozenset(
@@ -52,7 +53,8 @@ def verify(auth: Authentication, parts: RequestParts, secret_key: str, now_s: fl
         )
     signed = list(_possible_strings_to_sign(auth, parts))
     if not any(_signature_matches(each, auth.signature, secret_key) for each in signed):
-        raise signature_mismatch_error(auth, signed[0], SignatureProvided=auth.signature)
+        shown = next(_possible_strings_to_sign(auth, parts, hide_secrets=True))
+        raise signature_mismatch_error(auth, shown)
 
 
 def _signature_matches(text: str, signature: str, secret_key: str) -> bool:
@@ -60,7 +62,9 @@ def _signature_matches(text: str, signature: str, secret_key: str) -> bool:
     return hmac.compare_digest(expected, signature.encode("utf-8", "replace"))
 
 
-def _possible_strings_to_sign(auth: Authentication, parts: RequestParts) -> Iterator[str]:
+def _possible_strings_to_sign(
+    auth: Authentication, parts: RequestParts, *, hide_secrets: bool = False
+) -> Iterator[str]:
     """Yields the string to sign that AWS documents, and then the variants that clients are known to sign."""
     query = [
         (unquote(name), equals, unquote(value))
@@ -82,6 +86,8 @@ def _possible_strings_to_sign(auth: Authentication, parts: RequestParts) -> Iter
     ]
     if not parts.host_bucket and parts.raw_path.count(b"/") == 1:
         paths.append(paths[0] + "/")  # botocore signs a bucket as /bucket/, and sends /bucket
+    if hide_secrets:
+        given |= dict.fromkeys(filter(is_secret_header, given), HIDDEN)
     head = (parts.method, given.get("content-md5", ""), given.get("content-type", ""))
     amz = "".join(f"{name}:{given[name]}\n" for name in sorted(given) if name.startswith("x-amz-"))
     for date, names, path in product(dates, subresources, paths):

@@ -39,6 +39,7 @@ from .claim import (
 from .claim_parser import malformed_header_error, malformed_query_error, parse
 from .errors import AuthError
 from .post_policy import PostPolicy, parse_post_form, verify_post_policy
+from .redaction import HIDDEN, hide_secret_parameters, is_secret_header
 from .signer import encode_pairs, presign, sign_headers
 
 __all__ = [
@@ -128,9 +129,14 @@ def verify(
         expected = sign_string(key, string_to_sign(auth.amz_date, auth.scope, other))
         if hmac.compare_digest(expected.encode(), provided):
             return Verified(key, expected)
-        request = canonical.decode("utf-8", "replace")
+        query = hide_secret_parameters(canonical_query(parts.raw_query, unsigned))
+        for name in filter(is_secret_header, auth.signed_headers):
+            headers[name.encode()] = HIDDEN.encode()
+        shown = canonical_request(parts.method, path, query, headers, auth.signed_headers, payload)
+        if shown != canonical:  # its hash would let the reader test guesses of what is hidden
+            text = text.rpartition("\n")[0] + f"\n{HIDDEN}"
         raise signature_mismatch_error(
-            auth, text, SignatureProvided=auth.signature, CanonicalRequest=request
+            auth, text, CanonicalRequest=shown.decode("utf-8", "replace")
         )
     return Verified(key, expected)
 

@@ -11,7 +11,7 @@ from node.api.s3.messages import codec
 from node.api.s3.types import Request, ResourceLevel
 from node.base.model.buckets import BucketInfo
 
-_SECRETS = re.compile(r"(?i)\b(x-amz-signature|x-amz-security-token|signature)=[^&]*")
+_SECRETS = re.compile(r"(?i)\b(signature|x-amz-security-token|customer-key|x-amz-mfa)=[^&]*")
 _KINDS = {
     AuthKind.HEADER: ("SigV4", "AuthHeader"),
     AuthKind.PRESIGNED: ("SigV4", "QueryString"),
@@ -37,7 +37,7 @@ def format_log_line(
         signature = "SigV2"
     target = request.raw_path.decode("latin-1")
     if request.raw_query:
-        target += "?" + _SECRETS.sub(r"\1=-", request.raw_query.decode("latin-1"))
+        target += "?" + _hide_secrets(request.raw_query.decode("latin-1"))
     fields = (
         canonical_id(info.owner),
         info.name,
@@ -54,7 +54,7 @@ def format_log_line(
         _format_object_size(request, status, sent_bytes),
         str(round(seconds * 1000)),
         "-" if first_byte_s is None else str(round(first_byte_s * 1000)),
-        _quote_field(headers.get("referer", "-")),
+        _quote_field(_hide_secrets(headers.get("referer", "-"))),
         _quote_field(headers.get("user-agent", "-")),
         _sanitize_field(request.query.get("versionId", "-")),
         request.services.host_id,
@@ -68,6 +68,11 @@ def format_log_line(
         "-",  # source region
     )
     return " ".join(fields)
+
+
+def _hide_secrets(url: str) -> str:
+    """Also for the Referer, which is a presigned URL if a page was opened through one."""
+    return _SECRETS.sub(r"\1=-", url)
 
 
 def _format_requester(request: Request) -> str:
