@@ -1,6 +1,6 @@
 """Fixtures for testing the console in a browser.
 
-`console` is a blank page with the root's session; `visit` opens more pages. The tests share one node, so each uses
+`console` is the login page with the root's session; `visit` opens more pages. The tests share one node, so each uses
 bucket and user names of its own. The node and the browser stop after this folder's tests, because Playwright's event
 loop occupies the thread that other tests need for theirs.
 """
@@ -24,6 +24,13 @@ from tests.servers.process import aws_client
 TIMEOUT_MS = 30_000  # the cluster, the browser and other tests share two cores
 TEST_TIMEOUT_S = 300  # includes the start of the cluster
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"]
+
+_LOG_IN = """async (keys) => {
+  const headers = { "Content-Type": "application/json" };
+  const answer = await fetch("/api/login", { method: "POST", headers, body: JSON.stringify(keys) });
+  if (!answer.ok) throw new Error(await answer.text());
+  (await import("/static/session.js")).adoptSession((await answer.json()).csrf);
+}"""
 
 Visit = Callable[..., Page]
 
@@ -67,7 +74,7 @@ def browser() -> Iterator[Browser]:
 def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
     """Returns a function that logs in at a path, in a new browser context. Script errors fail the test.
 
-    Without a path it logs in through the API, which saves loading two pages.
+    Without a path it logs in through the API, which saves loading the first page.
     """
     pages: list[Page] = []
     problems: list[str] = []
@@ -91,7 +98,8 @@ def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
         pages.append(page)
         if path is None:
             keys = {"access_key": user[0], "secret_key": user[1]}
-            assert context.request.post("/api/login", data=keys).ok
+            page.goto("/login")  # a session counts only if the console's origin starts it
+            page.evaluate(_LOG_IN, keys)
             return page
         page.goto(path)
         page.get_by_label("Access key").fill(user[0])

@@ -199,8 +199,8 @@ def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
         page.goto(f"{back}?{urlencode(given)}")
         page.wait_for_url("**/buckets?seen=1")
         expect(page.get_by_text("visitors/grace@example.com")).to_be_visible()
-        visible = "document.cookie + JSON.stringify([localStorage, sessionStorage])"
-        assert page.evaluate(visible) == "[{},{}]"
+        visible = "[document.cookie, ...Object.values({...localStorage, ...sessionStorage})]"
+        assert [len(each) for each in page.evaluate(visible)] == [0, 16]  # only the session's mark
 
         # Cookies ignore ports, so this request to S3 carries them as well as the token in its URL.
         link = page.evaluate(

@@ -478,7 +478,9 @@ class FakeSettings:
     node: str = "node1:9002"
     trusted_proxies: tuple[str, ...] = ("10.0.0.0/8",)
     s3_url: str | None = None
+    console_url: str | None = None
     console_base_path: str = ""
+    domains: tuple[str, ...] = ()
     openid_max_age_s: float = 86_400.0
     ldap: LdapConfig | None = None
     ldap_check_interval_s: float = 300.0

@@ -118,6 +118,7 @@ class FakeSettings:
     trusted_proxies: tuple[str, ...] = ()
     memory_limit_bytes: int = 512 << 20
     serves_proxied_metrics: bool = True
+    console_url: str | None = None
 
 
 class ShiftedClock(SystemClock):

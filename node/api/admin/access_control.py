@@ -26,6 +26,7 @@ from node.api.admin.models import LoginRequest
 from node.api.admin.services import TRANSFER, RouteServices, get_request_deadline
 from node.api.http.proxies import resolve_client_origin
 from node.api.iam.local_client import AuthorizedDirectory
+from node.api.s3.console_isolation import ConsoleOrigin
 from node.base import limits
 from node.base.errors import CodedError, HoldfastError, Shed
 from node.runtime.guard.policy import ADMIN
@@ -36,6 +37,7 @@ from node.services.identity.ldap_service import WrongLdapPassword
 from node.services.identity.login_throttle import TooManyAttempts
 
 _SAFE_METHODS = frozenset({"GET", "HEAD"})
+_MARK_CHARACTERS = 16
 _HOST = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:\d+)?")
 
 
@@ -133,6 +135,8 @@ class AccessControl:
 
     def set_session_cookies(self, request: Request, response: Response, token: str) -> None:
         """Sets the session cookies, or deletes them if `token` is empty."""
+        if token:
+            self._reject_origin_of_stored_pages(request)
         scheme, base = self.get_client_url_scheme(request), self.base_path
         stale = {
             name: "" for name in session.all_cookie_names(scheme, base) if name in request.cookies
@@ -150,6 +154,20 @@ class AccessControl:
                 secure=scheme == "https",
             )
 
+    def _reject_origin_of_stored_pages(self, request: Request) -> None:
+        """The S3 port adds its sandbox only where the settings tell it to expect the console."""
+        settings = self._services.settings
+        # A proxy may drop the port from Host, so the browser's own word comes first.
+        host = request.headers.get("origin", "").partition("://")[2]
+        if not host and not settings.console_url:
+            host = request.headers.get("host", "")
+        if ConsoleOrigin(settings).serves_pages_at(host):
+            raise CodedError(
+                "AccessDenied",
+                "This address also serves stored objects, which could use your session. "
+                "Set HOLDFAST_CONSOLE_URL to the console's URL on every node.",
+            )
+
     async def authenticate(self, request: Request, *, csrf: str = "") -> Requester:
         """Returns the authenticated caller. Raises NotLoggedIn, AuthError or Unavailable.
 
@@ -162,11 +180,15 @@ class AccessControl:
             return found
         found = await self._authenticate_cookie(request)
         audit.record_caller(found.caller.principal.arn, found.caller.access_key)
-        if request.method not in _SAFE_METHODS:
+        if not _is_link_to_page(request):
             _reject_cross_site(request)
-            given = request.headers.get("x-csrf-token", csrf)
-            if not hmac.compare_digest(given.encode(), found.csrf.encode()):
+            _reject_unmarked_navigation(request, found.csrf)
+        given = request.headers.get("x-csrf-token", csrf)
+        if not hmac.compare_digest(given.encode(), found.csrf.encode()):
+            if request.method not in _SAFE_METHODS:
                 raise CodedError("AccessDenied", "the X-CSRF-Token header is missing or wrong")
+            if "x-csrf-token" in request.headers:  # the cookie was replaced under an open page
+                raise NotLoggedIn
         self._take_transfer_share(request, found.caller)
         return found
 
@@ -342,7 +364,28 @@ def _is_object_upload(request: Request) -> bool:
     return request.method == "PUT" and request.url.path.endswith("/object")
 
 
+def _is_link_to_page(request: Request) -> bool:
+    return (
+        request.method in _SAFE_METHODS
+        and request.headers.get("sec-fetch-dest", "document") == "document"
+        and not request.scope["path"].startswith(("/api/", "/admin/"))
+    )
+
+
+def _reject_unmarked_navigation(request: Request, csrf: str) -> None:
+    """Without TLS, browsers do not say who opens a URL, and a page could tell from the window whether it downloads.
+
+    The console's own links therefore carry the mark of static/session.js.
+    """
+    headers = request.headers
+    is_navigation = request.method in _SAFE_METHODS and "upgrade-insecure-requests" in headers
+    if is_navigation and "sec-fetch-site" not in headers:
+        mark = request.query_params.get("mark", "")
+        if not hmac.compare_digest(mark.encode(), csrf[:_MARK_CHARACTERS].encode()):
+            raise CodedError("AccessDenied", "Open this address from a page of the console.")
+
+
 def _reject_cross_site(request: Request) -> None:
-    """Rejects cross-site requests, which could use the session cookie or force a login."""
+    """Rejects requests of other origins, such as the S3 port, which could use the session cookie or force a login."""
     if request.headers.get("sec-fetch-site", "same-origin") not in ("same-origin", "none"):
         raise CodedError("AccessDenied", "Cross-site requests are not allowed.")

@@ -41,6 +41,8 @@ class _CookiePayload(msgspec.Struct, frozen=True, array_like=True):
     nonce: bytes
     session_token: str = ""
     key_created_s: float = 0.0  # 0 in cookies before 0.3.0
+    # False before 0.5.0, whose cookies a stored page could read. Not a new format, so that older nodes accept new ones.
+    is_isolated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +106,9 @@ def issue_session(
 ) -> tuple[str, str, float]:
     """Returns (cookie value, CSRF token, expiry in Unix time) of a new session."""
     expires_s = int(now_s + limits.SESSION_S)
-    claim = _CookiePayload(_FORMAT, access_key, expires_s, nonce, session_token, key_created_s)
+    claim = _CookiePayload(
+        _FORMAT, access_key, expires_s, nonce, session_token, key_created_s, is_isolated=True
+    )
     payload = msgspec.msgpack.encode(claim)
     mac = _compute_mac(keys[0], secret, b"session", payload)
     token = base64.urlsafe_b64encode(payload + mac).decode("ascii").rstrip("=")
@@ -121,7 +125,7 @@ def decode_session(token: str) -> SessionClaims | None:
         claim = msgspec.msgpack.decode(payload, type=_CookiePayload)
     except binascii.Error, ValueError, msgspec.DecodeError:
         return None
-    if claim.format != _FORMAT:
+    if claim.format != _FORMAT or not claim.is_isolated:
         return None
     return SessionClaims(
         claim.access_key,

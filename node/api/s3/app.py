@@ -18,6 +18,7 @@ from starlette.routing import Route
 from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
 from node.api.s3.authorization.authorizer import S3Authorizer
+from node.api.s3.console_isolation import ConsoleOrigin, drop_console_cookies
 from node.api.s3.console_redirect import find_console_url
 from node.api.s3.link_route import RAW_PATH, is_link_request
 from node.api.s3.local_client import LocalS3Client
@@ -89,12 +90,14 @@ class S3App(FastAPI):
         madmin: MinioAdminPort | None,
         *,
         serves_proxied_metrics: bool,
+        console_origin: ConsoleOrigin | None = None,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
         self.pipeline = pipeline
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
+        self._console_origin = console_origin
         self.query, self.madmin = query, madmin
         self.standby_link: App | None = None  # serves the calls of a primary or standby
         self._metrics = metrics
@@ -116,6 +119,13 @@ class S3App(FastAPI):
         self.router.middleware_stack = self._dispatch_after_middleware
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] == "http":
+            for name, _ in scope["headers"]:
+                if name == b"cookie":
+                    scope["headers"] = drop_console_cookies(scope["headers"])
+                    break
+            if self._console_origin is not None:
+                send = self._console_origin.sandbox_if_shared(scope, send)
         if scope["type"] != "http" or (
             (
                 scope["path"] in self.own_paths
@@ -286,6 +296,7 @@ def create_app(
         query,
         madmin,
         serves_proxied_metrics=settings.serves_proxied_metrics,
+        console_origin=ConsoleOrigin(settings) if settings.console_url else None,
     )
 
 

@@ -37,6 +37,9 @@ from node.services.identity.openid_login import (
 _PATH = "/login/openid"
 _CALLBACK = "/oauth_callback"  # MinIO's, which is already registered at the provider
 _COOKIE = "holdfast_login"
+_PROOF = (
+    "#proof="  # in the ticket's next page, where a node of an older version does no harm with it
+)
 _SESSION_NAME_CHARS = 64
 _UNUSABLE_CLAIMS = ("InvalidIdentityToken", "PackedPolicyTooLarge")
 _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
@@ -53,13 +56,18 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     ]
 
     @router.page_route(f"{_PATH}/{{name}}")
-    async def start_login(request: Request, name: str, next: str = "/") -> Response:
-        """Redirects to the provider. `next` is the console page to open after login."""
+    async def start_login(
+        request: Request, name: str, next: str = "/", proof: str = ""
+    ) -> Response:
+        """Redirects to the provider. `next` is the page to open after login. static/session.js explains `proof`."""
+        then = next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/"
+        if re.fullmatch("[0-9a-f]{32}", proof):
+            then += _PROOF + proof
         with _log_failure(services, name):
             begun = await flow.start_login(
                 name,
                 _build_redirect_uri(request, services, access, flow, name),
-                next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
+                then,
                 services.identity.derive_session_keys(PURPOSE),
                 deadline=get_request_deadline(request),
             )
@@ -78,11 +86,14 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
                 )
             else:
                 credential, token = await _assume_login_role(request, services, login)
-        cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
+        cookie, csrf, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
+        then, *proofs = login.then.rsplit(_PROOF, 1)
         # A node of an older version may have issued the ticket.
-        then = login.then if is_local_path(login.then) else "/"
-        response = pages.render(request, "openid.html", None, then=then)
+        then = then if is_local_path(then) else "/"
+        response = pages.render(
+            request, "openid.html", None, then=then, proof="".join(proofs), new_csrf=csrf
+        )
         access.set_session_cookies(request, response, cookie)
         _set_login_state_cookie(request, response, access, "")
         return response

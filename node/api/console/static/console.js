@@ -37,6 +37,7 @@ import { localise } from "./format.js";
 import { showKey } from "./keys.js";
 import { autoRefresh } from "./live.js";
 import { showError, clearErrors, confirmAction, dialog, formButtons, toast, unchanged } from "./messages.js";
+import { adoptSession } from "./session.js";
 
 // ---- forms and buttons: data-api="METHOD /path/{field}" ---------------------------------------------
 async function send(element, fields) {
@@ -51,6 +52,7 @@ async function send(element, fields) {
   const sent = body ? JSON.parse(body) : Object.keys(fields).length ? fields : undefined;
   clearErrors();
   const response = await call(method, path, sent);
+  if (path === "/api/login") adoptSession(response.csrf);
   if (key) {
     element.closest("dialog")?.close();
     await showKey(key, response.display_name, response);

@@ -1,5 +1,4 @@
 // The object details panel: preview, properties, metadata, tags, retention and versions.
-import { consoleUrl } from "./base.js";
 import { copyField } from "./clipboard.js";
 import { remove, undelete } from "./deleting.js";
 import { button, h, icon, tracked } from "./dom.js";
@@ -10,7 +9,7 @@ import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from 
 import { moveOrCopy, rename } from "./moving.js";
 import { offered, readOnly } from "./offered.js";
 import { describeLoss, predictLoss } from "./permanence.js";
-import { address, all, api, copyTimeout, ifSet, one, s3, x } from "./s3.js";
+import { address, all, api, copyTimeout, ifSet, one, s3, x, downloadUrl } from "./s3.js";
 import { share } from "./sharing.js";
 import { decodeText } from "./text.js";
 import { versionsOfKey } from "./versions.js";
@@ -62,7 +61,7 @@ async function draw(object, inside) {
     return inside.replaceChildren(note, await versions(object).catch(unreadable));
   }
   const version = head["x-amz-version-id"];
-  const url = address(consoleUrl(`${api(bucket)}/object`), { key });
+  const url = downloadUrl(bucket, { key });
   const size = Number(head["content-length"]);
   const properties = [
     ["Size", bytes(size)],
@@ -122,7 +121,7 @@ function lazySection(title, read) {
 // ---- preview (sandboxed, so object content cannot run) ----- ------------------------------------------------------
 async function preview({ bucket, key, name }, type, size) {
   if (!size) return "";
-  const url = address(consoleUrl(`${api(bucket)}/object`), { key, show: "1" });
+  const url = downloadUrl(bucket, { key, show: "1" });
   const kind = type.split("/")[0];
   const is = (pattern) => pattern.test(name);
   if (kind === "image" || is(/\.(png|jpe?g|gif|webp|avif|svg|bmp|ico)$/i)) return h("div", { class: "preview" }, h("img", { src: url, alt: `Preview of ${name}` }));
@@ -314,7 +313,7 @@ function versionRow(object, { version, latest, gone, size, modified }) {
   return h(
     "li", {},
     h("span", {}, moment, " ", latest && h("span", { class: gone ? "badge warn" : "badge good" }, gone ? "deleted" : "current"), !latest && gone && h("span", { class: "badge" }, "deleted"), h("br"), h("small", {}, gone ? "" : bytes(size))),
-    !gone && h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
+    !gone && h("a", { class: "button bare small", href: downloadUrl(bucket, { key, version }), download: true, "aria-label": `Download the version of ${moment}` }, icon("download")),
     (gone ? latest && may.has("DeleteObjectVersion") : !latest && may.has("PutObject")) && button(gone ? "Undo" : "Restore", actionHandler(object, "Restored", restored), { kind: "quiet small", "aria-label": gone ? "Undo the deletion" : `Restore the version of ${moment}` }),
     !gone && may.has("DeleteObjectVersion") && button(`Delete the version of ${moment}`, actionHandler(object, "Deleted", drop), { kind: "bare small", symbol: "trash", alone: true }),
   );

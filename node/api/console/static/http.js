@@ -1,7 +1,7 @@
 // Sends JSON requests to this node, with the session's CSRF token and a timeout.
-import { consoleUrl, currentPath } from "./base.js";
+import { consoleUrl } from "./base.js";
+import { csrf, loginUrl } from "./session.js";
 
-const csrf = document.querySelector('meta[name="csrf"]')?.content ?? "";
 const TIMEOUT_MS = 30_000;
 
 /** An error with advice for the user and the request ID for searching the node's log. */
@@ -32,7 +32,7 @@ export async function errorOf(response) {
 export const csrfHeaders = () => ({ "X-CSRF-Token": csrf });
 
 export function toLogin() {
-  location.assign(consoleUrl(`/login?next=${encodeURIComponent(currentPath())}`));
+  location.assign(loginUrl());
   return new Promise(() => {}); // never resolves, because the page is unloading
 }
 

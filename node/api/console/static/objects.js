@@ -11,7 +11,7 @@ import { showError, formDialog, clearErrors, toast } from "./messages.js";
 import { moveOrCopy, rename } from "./moving.js";
 import { offered, offeredOn } from "./offered.js";
 import { showPublicBadge } from "./public.js";
-import { address, api, LONG_MS } from "./s3.js";
+import { address, api, LONG_MS, downloadUrl } from "./s3.js";
 import { fromListing, listPage, MAX_RESULTS, Search } from "./searching.js";
 import { share } from "./sharing.js";
 import { markHeaders, nextOrder, parseOrder, sorted } from "./sorting.js";
@@ -188,7 +188,7 @@ function row(entry, at) {
     ? may.has("DeleteObjectVersion") && button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
     : !folder && may.has("GetObject") && [
       button(`Share ${name}`, () => share(bucket, entry), { kind: "bare small", symbol: "link", alone: true }),
-      h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download")),
+      h("a", { class: "button bare small", href: downloadUrl(bucket, { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download")),
     ];
   return h(
     "tr",
@@ -320,7 +320,7 @@ $("zip").addEventListener("click", async () => {
   } finally {
     $("zip").disabled = false;
   }
-  if (there.length === 1 && !there[0].folder) return location.assign(address(consoleUrl(`${api(bucket)}/object`), { key: there[0].key }));
+  if (there.length === 1 && !there[0].folder) return location.assign(downloadUrl(bucket, { key: there[0].key }));
   // Submit a form, so that the browser streams the response to disk.
   const field = (name, value) => h("input", { type: "hidden", name, value });
   const form = h("form", { method: "post", action: consoleUrl(action), hidden: true }, field("csrf", csrfHeaders()["X-CSRF-Token"]), field("chosen", wanted));

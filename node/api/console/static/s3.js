@@ -1,5 +1,7 @@
 // Calls S3 operations as the logged-in user, and builds and parses their XML documents.
+import { consoleUrl } from "./base.js";
 import { call } from "./http.js";
+import { mark } from "./session.js";
 
 export const LONG_MS = 600_000; // for copies and multipart completions, which scale with object size
 const SLOWEST_BYTES_PER_MS = 1000;
@@ -11,6 +13,9 @@ export function address(path, query) {
   const pairs = Object.entries(query).filter(([, value]) => value !== undefined && value !== "" && value !== null && value !== false);
   return pairs.length ? `${path}?${pairs.map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&")}` : path;
 }
+
+/** Returns the URL at which the browser downloads an object through the console. */
+export const downloadUrl = (bucket, query) => address(consoleUrl(`${api(bucket)}/object`), { ...query, mark });
 
 /** s3("photos", "PutObjectTagging", {key: "a"}, document) returns an XML response as a tree, or JSON. */
 export async function s3(bucket, operation, query = {}, document = undefined, { headers = {}, type = "application/xml", signal } = {}) {
