@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from . import rows as layout
+from .bucket_grants import load_inline_policies
 from .entities import (
     ACCOUNT_ID,
     ACCOUNT_SEPARATOR,
@@ -471,8 +472,10 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             holders += self.list_groups_without_members(holder.name)
         names = dict.fromkeys(name for each in holders for name in each.policies)
         documents = [self.policy_index[name].document for name in names]
-        documents += [policy.document for each in holders for policy in each.inline]
-        return tuple(load_policy(document) for document in documents)
+        own = load_inline_policies(holder) if isinstance(holder, User) else ()
+        others = (each for each in holders if not isinstance(each, User))
+        documents += [policy.document for each in others for policy in each.inline]
+        return (*map(load_policy, documents), *own)
 
     # Former names.
     account_of = get_account_id

@@ -58,7 +58,7 @@ def _create_access_key(
 
     With --bucket, it prints settings to paste into an application. That key can list, download, upload and delete
     objects. It cannot see other buckets, change the bucket's settings or, while versioning is on, delete old versions.
-    The secret key is shown only once.
+    Its rights end when the bucket is deleted. The secret key is shown only once.
     """
     if bool(user) == bool(bucket):
         raise ConfigError(
@@ -221,9 +221,12 @@ def print_remaining_keys(api: AdminApi, bucket: str) -> None:
     except RequestFailed:
         return
     if remaining := [key for key in keys if key.bucket == bucket and not key.expired]:
-        print_line(
-            "Its access keys remain, and would work for a new bucket of that name. To delete them, run:"
-        )
+        if any(key.deleted_buckets is None for key in remaining):  # as from a node of 0.4.0
+            print_line("Its access keys remain. To delete them, run:")
+        else:
+            print_line(
+                "Its access keys no longer work, even for a new bucket of that name. To delete them, run:"
+            )
         for key in remaining:
             print_line(f"  holdfast key delete {shlex.quote(key.access_key)}")
 
@@ -233,6 +236,8 @@ def _describe_access(key: responses.KeyOverview) -> str:
         return f"none: the {'key' if key.user_enabled else 'user'} is disabled"
     if key.expired:
         return "none: the key has expired"
+    if key.bucket in (key.deleted_buckets or ()):
+        return f"none: the bucket {key.bucket} was deleted"
     if key.bucket:
         text = f"bucket {key.bucket}: {'read-only' if key.read_only else 'read and write'}"
     else:
@@ -243,6 +248,8 @@ def _describe_access(key: responses.KeyOverview) -> str:
         if None in (key.policies, key.inline_policies, key.groups):
             sources.append("?")  # the caller may not read all of them
         text = ", ".join(sources) or "no policy"
+        if key.deleted_buckets:
+            text += f" (deleted bucket: {', '.join(key.deleted_buckets)})"
     return f"{text} (restricted)" if key.restricted else text
 
 

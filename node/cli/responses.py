@@ -513,6 +513,7 @@ class KeyOverview(Struct, frozen=True, kw_only=True):
     inline_policies: tuple[str, ...] | None = None
     groups: tuple[str, ...] | None = None
     restricted: bool = False
+    deleted_buckets: tuple[str, ...] | None = None
 
 
 class KeyScanFailure(Struct, frozen=True, kw_only=True):

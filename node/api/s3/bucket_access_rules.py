@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from iam.bucket_grants import NO_BUCKET
 from iam.evaluate import CompiledPolicy
 from node.api.s3 import cors
 
@@ -15,6 +16,7 @@ class BucketAccessRules:
     """The owner, ACL, policy, CORS rules and Block Public Access flags of a bucket, ready for evaluation."""
 
     generation: int = 0
+    created: str = NO_BUCKET  # as `iam.bucket_grants` compares it
     owner: str = ""
     ownership: str = ""
     acl: str = ""

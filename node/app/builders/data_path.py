@@ -33,6 +33,7 @@ from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.documents.store import DocumentStore
 from node.services.identity.account_shares import get_owner_share
+from node.services.identity.bucket_dates import date_new_bucket
 from node.services.identity.service import IdentityService
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
@@ -157,6 +158,7 @@ def build_data_path(
         bucket_cache,
         is_account=lambda owner: get_identity().is_account(owner),
         get_share=lambda owner: get_owner_share(get_identity(), owner),
+        date_new_bucket=lambda *bucket: date_new_bucket(get_identity(), core.rng, *bucket),
     )
     reuser = ShardReuser(sources, ShardCopier(sources, dispatcher, arena), core.rng)
     return DataPath(

@@ -2,7 +2,8 @@
 
 A bucket's generation is the version of its metadata, and every write carries it.
 Deleting a bucket first fences its generation on the drives, so no write is acknowledged into a deleted bucket, and
-a recreated bucket has a higher generation. Requests read buckets through node.services.buckets.bucket_cache.
+a recreated bucket has a higher generation. The creation time tells buckets of one name apart, also in a backup or on a
+standby. Requests read buckets through node.services.buckets.bucket_cache.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from node.base.errors import (
     LockContended,
     NoSuchBucket,
 )
-from node.base.model.buckets import BucketInfo, BucketPage
+from node.base.model.buckets import BucketInfo, BucketPage, require_same_bucket
 from node.base.model.names import check_dns_labels
 from node.base.protocol import bucket_labels
 from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
@@ -60,6 +61,7 @@ class BucketRegistry:
         cache: BucketCache,
         is_account: Callable[[str], bool],
         get_share: Callable[[str], Share | None],
+        date_new_bucket: Callable[[str, str, float], float],
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -67,6 +69,7 @@ class BucketRegistry:
         self.lister = BucketLister(cluster, documents, keys, is_account)
         self._limit = BucketLimit(self.lister, cluster.clock)
         self.get_share = get_share  # a bucket owner's share of limits
+        self._date_new_bucket = date_new_bucket  # from its name, its owner and the clock
         self._region = region
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.cache = cache
@@ -126,12 +129,16 @@ class BucketRegistry:
                 "TooManyBuckets",
                 f"The {reached} limit of {limits.MAX_BUCKETS:,} buckets.",
             )
-        stored = StoredBucket(name, self._clock.now(), owner, self._region, settings=dict(settings))
+        created_s = self._date_new_bucket(name, owner, self._clock.now())
+        stored = StoredBucket(name, created_s, owner, self._region, settings=dict(settings))
         try:
             document = await self._write_bucket(stored, None, deadline)
         except DocumentConflict as error:
             raise BucketAlreadyExists(bucket=name) from error
-        return self.cache.add_bucket(decode_bucket(document))
+        info = self.cache.add_bucket(decode_bucket(document))
+        # The node that deleted a predecessor may have failed before it told the others.
+        await self.cache.invalidate_peer_caches(name, info.generation, deadline)
+        return info
 
     async def restore(
         self,
@@ -356,6 +363,7 @@ class BucketRegistry:
         fresh = await self.get(info.name, fresh=True, deadline=deadline)
         if fresh.generation == info.generation:
             fresh = await self.lift_deletion_fence(info.name, info.generation, deadline=deadline)
+        require_same_bucket(info, fresh)
         return fresh
 
     async def _bump_bucket_generation(self, document: SystemDocument, deadline: float) -> None:

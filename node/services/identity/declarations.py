@@ -13,6 +13,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from iam import bucket_grants
 from iam.model import AccessKey, Directory, Group, Holder, KeyStatus, Policy, User
 from node.base.limits import MIB
 
@@ -78,6 +79,18 @@ class Declarations(_Strict):
 
 
 Declaration = DeclaredPolicy | DeclaredGroup | DeclaredUser
+
+
+def list_granted_buckets(declarations: Declarations) -> set[str]:
+    """Returns the buckets to which the declared bucket keys are bound when they are applied."""
+    return {
+        bucket
+        for name, user in declarations.users.items()
+        for title, document in (user.inline_policies or {}).items()
+        for bucket in bucket_grants.list_unbound_buckets(
+            document, bucket_grants.find_template(name, user.path or "", title)
+        )
+    }
 
 
 def declare_entity(

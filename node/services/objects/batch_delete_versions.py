@@ -15,7 +15,7 @@ from typing import Any
 
 from node.base.errors import HoldfastError
 from node.base.limits import MIB
-from node.base.model.buckets import BucketInfo
+from node.base.model.buckets import BucketInfo, require_same_bucket
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.objects import DeleteResult
 from node.base.model.versions import (
@@ -209,7 +209,8 @@ class VersionBatchDeleter:
         for number in absent:
             done[number] = _precondition_error(group[number], None, False)
         # Read after the versions, so that a concurrent protect finds the version deleted or touches it in time.
-        info = await self._buckets.get(info.name, fresh=True, deadline=deadline)
+        known, info = info, await self._buckets.get(info.name, fresh=True, deadline=deadline)
+        require_same_bucket(known, info)
         if OBJECT_LOCK in info.settings:
             documented = await self._find_with_updated_lock_state(
                 info.name, group, versions, deadline

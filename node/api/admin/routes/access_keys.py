@@ -7,13 +7,14 @@ import json
 import msgspec
 from fastapi import APIRouter, Request
 
-from iam import bucket_keys
+from iam import bucket_grants, bucket_keys
 from iam import directory as directories
 from iam.errors import NoSuchAccessKey
 from iam.model import Directory, KeyStatus, User, canonical_id
 from iam.policies import put_inline_policy
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
+from node.api.admin.key_buckets import find_deleted_buckets
 from node.api.admin.models.base import ApiModel
 from node.api.admin.routes.identities import describe_user
 from node.api.admin.services import RouteServices, get_request_deadline
@@ -22,6 +23,7 @@ from node.api.iam.local_client import AuthorizedDirectory
 from node.api.s3.authorization.principal_ids import POLICY
 from node.base import limits
 from node.base.errors import CodedError, HoldfastError
+from node.base.model.buckets import BucketInfo
 from node.base.model.names import check_bucket_name
 from node.services.identity.steps import iter_in_steps
 
@@ -53,7 +55,8 @@ class KeyOverview(ApiModel):
     """An access key, its user, and the sources of its permissions. Lists that the caller may not read are None.
 
     `bucket` is set for a key that was created for one bucket, as long as its permissions are unchanged. `restricted`
-    means that a policy of the key itself or a permissions boundary narrows them.
+    means that a policy of the key itself or a permissions boundary narrows them. `deleted_buckets` are those that the
+    user was given and that were deleted since; it is None if that is unknown.
     """
 
     access_key: str
@@ -72,6 +75,7 @@ class KeyOverview(ApiModel):
     inline_policies: tuple[str, ...] | None = None
     groups: tuple[str, ...] | None = None
     restricted: bool = False
+    deleted_buckets: tuple[str, ...] | None = None
 
 
 class KeyOverviewPage(ApiModel):
@@ -102,7 +106,8 @@ def add_key_routes(router: APIRouter, services: RouteServices, access: AccessCon
     ) -> BucketKey:
         """Creates a user, its inline policy for this bucket, and its key atomically. Each part requires its IAM action.
 
-        The bucket must belong to the caller's account. The key's secret is returned only in this response.
+        The bucket must belong to the caller's account, and the key's rights end when it is deleted. The key's secret is
+        returned only in this response.
         """
         new = new or NewBucketKey()
         name = bucket_keys.build_user_name(bucket, services.rng.bytes(4))
@@ -115,10 +120,11 @@ def add_key_routes(router: APIRouter, services: RouteServices, access: AccessCon
             raise CodedError("InvalidRequest", "The expiry of an access key must be in the future.")
         key = allowed.new_access_key(new.access_key, new.secret_key)
         key = msgspec.structs.replace(key, title=new.name, expires_s=new.expires_s or 0.0)
-        await _require_own_bucket(services, allowed, bucket, get_request_deadline(request))
+        info = await _read_own_bucket(services, allowed, bucket, get_request_deadline(request))
+        text = json.dumps(bucket_grants.build_bound_policy(granted, info.created_s))
 
         def add(directory: Directory) -> Directory:
-            path, text = bucket_keys.PATH, json.dumps(granted.build_policy())
+            path = bucket_keys.PATH
             directory = directories.add_user(directory, name, now_s=allowed.now_s, path=path)
             holder = directory.user_index[name]
             directory = put_inline_policy(directory, holder, granted.policy_name, text)
@@ -145,13 +151,22 @@ def add_key_routes(router: APIRouter, services: RouteServices, access: AccessCon
         """Lists the access keys of all users whose keys the caller may list, with the sources of their permissions."""
         allowed = await access.authorize_iam_action(request, "iam:ListUsers")
         rows: list[KeyOverview] = []
+        readable: list[User] = []
         seen, next_after = 0, None
         async for user in iter_in_steps(allowed.directory.user_index.iter_after(after)):
-            rows += _describe_keys(allowed, user)
+            rows += (own := _describe_keys(allowed, user))
+            if own and own[0].inline_policies is not None:
+                readable.append(user)
             seen += 1
             if max(seen, len(rows)) >= limits.ADMIN_PAGE:
                 next_after = user.name
                 break
+        deleted = await find_deleted_buckets(services, readable, get_request_deadline(request))
+        if deleted is not None:
+            rows = [
+                row.model_copy(update={"deleted_buckets": deleted.get(row.user)})
+                async for row in iter_in_steps(rows)
+            ]
         uses = await services.identity.key_usage.read_last_used(
             [row.access_key for row in rows], deadline=get_request_deadline(request)
         )
@@ -199,9 +214,9 @@ def add_key_routes(router: APIRouter, services: RouteServices, access: AccessCon
         return DeletedKey(user=user, user_deleted=is_deleted)
 
 
-async def _require_own_bucket(
+async def _read_own_bucket(
     services: RouteServices, allowed: AuthorizedDirectory, bucket: str, deadline: float
-) -> None:
+) -> BucketInfo:
     """A user's own policy gives no access to the bucket of another account."""
     check_bucket_name(bucket)
     info = await services.store.head_bucket(bucket, deadline=deadline)
@@ -210,6 +225,7 @@ async def _require_own_bucket(
             "InvalidRequest",
             f"The bucket {bucket} belongs to another account. Create the key with the credentials of that account.",
         )
+    return info
 
 
 def _describe_keys(allowed: AuthorizedDirectory, user: User) -> list[KeyOverview]:

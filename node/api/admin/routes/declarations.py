@@ -11,8 +11,9 @@ from iam.errors import AccessKeyExists
 from iam.model import Directory
 from iam.tables import Table
 from node.api.admin.access_control import AccessControl
+from node.api.admin.declared_grants import bind_declared_grants, export_inline_policies
 from node.api.admin.models.base import ApiModel
-from node.api.admin.services import RouteServices
+from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 from node.base.errors import CodedError
@@ -73,7 +74,16 @@ def add_declaration_routes(
     ) -> DeclarationPage:
         """Lists entities with all of their restrictions. `secrets` needs iam:CreateAccessKey on each user."""
         allowed = await access.authorize_iam_action(request, f"iam:List{kind.capitalize()}")
-        return await _read_page(allowed, kind, after, secrets and kind == "users")
+        page = await _read_page(allowed, kind, after, secrets and kind == "users")
+        if kind == "users":
+            shown = (
+                name for name, fields in page.entities.items() if fields.get("inline_policies")
+            )
+            users = [allowed.directory.user_index[name] async for name in iter_in_steps(shown)]
+            portable = await export_inline_policies(services, users, get_request_deadline(request))
+            for name, policies in portable.items():
+                page.entities[name]["inline_policies"] = policies
+        return page
 
     @router.post("/identities/apply")
     async def apply_declarations(request: Request) -> AppliedDeclarations:
@@ -83,6 +93,8 @@ def add_declaration_routes(
         for user in wanted.users.values():
             if any(key.id == allowed.root_key for key in user.keys or ()):
                 raise AccessKeyExists(allowed.root_key)
+        account = allowed.directory.account
+        await bind_declared_grants(services, wanted, account, get_request_deadline(request))
         done: list[str] = []
 
         def modify(directory: Directory) -> Directory:

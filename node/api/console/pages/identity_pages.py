@@ -19,6 +19,7 @@ from iam.rows import ATTACHED
 from iam.session import LDAP
 from iam.tables import Table
 from node.api.admin.access_control import Requester
+from node.api.admin.key_buckets import find_deleted_buckets
 from node.api.admin.routes.groups import describe_group, describe_role
 from node.api.admin.routes.identities import (
     describe_access_keys,
@@ -223,13 +224,18 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
             deadline = get_request_deadline(request)
             keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
         groups = controls.list_choices("ListGroups", directory.group_index)
+        found = directory.user_index[name]
+        inline, deleted = _read_inline_policies(allowed, "User", found), None
+        if inline:
+            deleted = await find_deleted_buckets(services, [found], get_request_deadline(request))
         return pages.render(
             request,
             "user.html",
             requester,
             controls=controls,
             user=describe_user(allowed, directory.user_index[name]),
-            inline=_read_inline_policies(allowed, "User", directory.user_index[name]),
+            inline=inline,
+            deleted_buckets=deleted[name] if deleted else (),
             keys=keys,
             is_bucket_key=bucket_keys.is_disposable(directory, directory.user_index[name]),
             policies=_list_policy_choices(allowed, controls),

@@ -13,13 +13,14 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
+from iam.bucket_grants import BUCKET_CREATED
 from iam.decide import POLICY_ACTIONS
 from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import CompiledPolicy, Decision, compile_policy, load_policy
 from iam.ids import bind_principal_ids
 from iam.minio.requests import DEFAULT_ENCRYPTION
-from iam.model import canonical_id, owner_display_name
+from iam.model import PrincipalKind, canonical_id, owner_display_name
 from iam.patterns import OBJECT_TAGS, UNREAD, KeyNotRead
 from iam.public import is_public
 from iam.sized_cache import SizedDict, estimate_policy_bytes
@@ -34,7 +35,14 @@ from node.api.s3.bucket_access_rules import NO_RULES, WRITER, BucketAccessRules
 from node.api.s3.messages import xml_bodies
 from node.api.s3.types import Request
 from node.base import limits
-from node.base.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
+from node.base.errors import (
+    CodedError,
+    IsDeleteMarker,
+    NoSuchBucket,
+    NoSuchKey,
+    NoSuchVersion,
+    Unavailable,
+)
 from node.base.model.buckets import BucketInfo
 from node.base.model.grants import ACL
 from node.base.protocol.record import Record
@@ -94,8 +102,8 @@ _ACL_AS_POLICY = load_policy(
 
 
 @lru_cache(maxsize=1024)
-def _default_access_rules(owner: str) -> BucketAccessRules:
-    return BucketAccessRules(owner=owner)
+def _default_access_rules(owner: str, created_s: float) -> BucketAccessRules:
+    return BucketAccessRules(owner=owner, created=repr(created_s))
 
 
 class S3Authorizer:
@@ -115,7 +123,7 @@ class S3Authorizer:
         self, info: BucketInfo, *, deadline: float
     ) -> BucketAccessRules:
         if not info.settings:
-            return _default_access_rules(info.owner)
+            return _default_access_rules(info.owner, info.created_s)
         known = self._rules.get(info.name)
         if known is None or known.generation != info.generation:
             known = await self._parse_access_rules(info, deadline)
@@ -140,6 +148,7 @@ class S3Authorizer:
             policy, public = compile_policy(bind_principal_ids(document, ids)), is_public(document)
         return BucketAccessRules(
             generation=info.generation,
+            created=repr(info.created_s),
             owner=info.owner,
             ownership=get_object_ownership(info.settings),
             acl=info.settings.get(ACL, ""),
@@ -201,7 +210,19 @@ class S3Authorizer:
             listing = as_listing_of(request, target.key)
             if await self._is_allowed(listing, rules, "s3:ListBucket", TargetResource(bucket)):
                 await self._head_object(target, request.deadline)  # raises NoSuchKey
+        if action == "s3:CreateBucket" and caller.principal.kind is PrincipalKind.USER:
+            await self._report_own_bucket(request, target)
         raise AuthError("AccessDenied", "Access Denied")
+
+    async def _report_own_bucket(self, request: Request, target: TargetResource) -> None:
+        """Answers a bucket key's CreateBucket here, because the handler could create a bucket that was just deleted."""
+        try:
+            info = await self._store.get_cached_bucket(target.bucket, deadline=request.deadline)
+        except NoSuchBucket:
+            return
+        rules = replace(NO_RULES, created=repr(info.created_s))
+        if await self._is_allowed(request, rules, "s3:CreateBucket", target):
+            raise already_owned_error(target.bucket)
 
     async def authorize_missing_key(self, request: Request, bucket: str, key: str) -> None:
         """Raises AuthError unless the caller may list the key, and so may learn that it is missing."""
@@ -349,7 +370,7 @@ class S3Authorizer:
         owner: str,
     ) -> Decision:
         """Evaluates the policies. `owner` owns the resource, which may be an object written by another account."""
-        context: dict[str, Any] = {**request.context}
+        context: dict[str, Any] = {**request.context, BUCKET_CREATED: rules.created}
         if rules.owner:
             account = self._identity.get_account_id(rules.owner)
             context |= {"aws:ResourceAccount": account, "s3:ResourceAccount": account}
@@ -440,6 +461,14 @@ class S3Authorizer:
         return await self._store.head(
             target.bucket, target.key or "", version=target.version, deadline=deadline
         )
+
+
+def already_owned_error(bucket: str) -> CodedError:
+    return CodedError(
+        "BucketAlreadyOwnedByYou",
+        "Your previous request to create the named bucket succeeded and you already own it.",
+        BucketName=bucket,
+    )
 
 
 def _is_object_write(request: Request) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from copy import copy
 
+from iam.bucket_grants import BUCKET_CREATED
 from iam.evaluate import Decision
 from iam.minio.requests import MAIN_ACTION, OPERATION
 from node.api.s3.bucket_access_rules import NO_RULES
@@ -29,9 +30,9 @@ async def may_watch_names(request: Request, bucket: str, prefix: str) -> bool:
         info, rules = None, NO_RULES
 
     def evaluate(asked: Request, action: str) -> Decision:
-        arn = f"arn:aws:s3:::{bucket}"
+        arn, context = f"arn:aws:s3:::{bucket}", {**asked.context, BUCKET_CREATED: rules.created}
         return services.identity.evaluate_policies(
-            caller, action, arn, asked.context, resource_policy=rules.policy, owner=rules.owner
+            caller, action, arn, context, resource_policy=rules.policy, owner=rules.owner
         )
 
     listing = _as_direct_request(request, "ListObjectsV2", "s3:ListBucket")

@@ -12,9 +12,11 @@ from functools import partial
 from typing import Any
 
 from iam.errors import AuthError
+from node.api.s3.authorization.effect_keys import COPY_SOURCE
 from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
 from node.base.errors import IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
+from node.base.model.buckets import require_same_bucket
 from node.base.protocol.record import Record
 from node.services.identity.revocation import CHECK_INTERVAL_S, CHECK_TIMEOUT_S, refresh_caller
 
@@ -36,9 +38,19 @@ def refresh_request(original: Request, deadline: float, *, is_transfer: bool) ->
 async def check_found_object(request: Request, key: str, found: Record) -> None:
     """Raises AuthError if the caller may not read `found`, which can be newer than the record that was authorized."""
     may_read = request.services.authorizer.may_read_object
+    if COPY_SOURCE not in request.headers:  # a source may be in another bucket
+        await check_found_bucket(request, found)
     for action, bucket, decided, version in request.decided_by_record:
         if decided == key and not await may_read(request, action, bucket, key, version, found):
             raise AuthError("AccessDenied", "Access Denied")
+
+
+async def check_found_bucket(request: Request, found: Record) -> None:
+    """Raises Unavailable if `found` is in a successor of the cached bucket for which the request was authorized."""
+    known = request.cached_bucket
+    if known is not None and found.bucket_generation > known.generation:
+        current = await request.store.head_bucket(known.name, deadline=request.deadline)
+        require_same_bucket(known, current)
 
 
 async def check_upload(original: Request, deadline: float) -> None:

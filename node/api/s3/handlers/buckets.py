@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from iam.bucket_keys import is_key_user
-from node.api.s3.authorization.authorizer import OWNERSHIP
+from node.api.s3.authorization.authorizer import OWNERSHIP, already_owned_error
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.acl import parse_bucket_acl_headers, replace_recreated_bucket_acl
 from node.api.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging_document
@@ -60,11 +60,7 @@ async def create_bucket(request: Request) -> Reply:
         lock_is_missing = OBJECT_LOCK in settings and OBJECT_LOCK not in info.settings
         elsewhere = services.region != _DEFAULT_REGION or constraint not in ("", _DEFAULT_REGION)
         if is_own_key or elsewhere or lock_is_missing or services.minio_compatible:
-            raise CodedError(
-                "BucketAlreadyOwnedByYou",
-                "Your previous request to create the named bucket succeeded and you already own it.",
-                BucketName=bucket,
-            ) from None
+            raise already_owned_error(bucket) from None
         # In us-east-1, S3 returns 200 when the owner creates the bucket again, and clients rely on it.
         if settings.get(ACL) != info.settings.get(ACL):
             await replace_recreated_bucket_acl(request, settings.get(ACL, ""))

@@ -136,7 +136,7 @@ async def get_object(request: Request) -> Reply:
     )
     try:
         record = reading.record
-        if request.decided_by_record:
+        if request.decided_by_record or request.cached_bucket is not None:
             await check_found_object(request, request.key, record)
         length = reading.end - reading.start
         partial = (part_number is not None or byte_range is not None) and length > 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.api.s3.authorization import effect_keys
 from node.api.s3.authorization.inherited_keys import set_inherited_keys
-from node.api.s3.authorization.reauthorization import check_found_object
+from node.api.s3.authorization.reauthorization import check_found_bucket, check_found_object
 from node.api.s3.messages import headers as wire
 from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
@@ -32,6 +32,8 @@ class CopySource:
             await request.services.authorizer.check_expected_owner(request, self.bucket, expected)
 
     async def check_found(self, found: Record) -> None:
+        if self.bucket == self._writing.bucket:
+            await check_found_bucket(self._writing, found)
         await check_found_object(self._reading, self.key, found)
 
     async def authorize_copied_tags(self, found: Record) -> None:
