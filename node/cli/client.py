@@ -45,7 +45,7 @@ def _probe(endpoint: str, path: str, timeout_s: float) -> tuple[int, bytes]:
 
     try:
         context = ssl._create_unverified_context()
-        return _send_request(endpoint, "GET", path, {}, b"", timeout_s, context)
+        return _send_request(endpoint, "GET", path, {}, b"", timeout_s, None, context)
     except RequestFailed:
         return 0, b""
 
@@ -149,8 +149,12 @@ def send_signed_request(
     data: bytes = b"",
     content_type: str = "application/xml",
     extra_headers: Mapping[str, str] | None = None,
+    response_headers: dict[str, str] | None = None,
 ) -> tuple[int, bytes]:
-    """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response."""
+    """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response.
+
+    The response's headers are added to `response_headers`, with their names in lower case.
+    """
     path = urlsplit(endpoint).path.rstrip("/") + path  # a proxy may publish the console below one
     headers = {"host": urlsplit(endpoint).netloc, **(extra_headers or {})}
     if data:
@@ -161,7 +165,9 @@ def send_signed_request(
     )  # fmt: skip
     target = f"{path}?{encode_pairs(query)}" if query else path
     timeout_s = access.timeout_s or TIMEOUT_S
-    send = partial(_send_request, endpoint, method, target, headers, data, timeout_s)
+    send = partial(
+        _send_request, endpoint, method, target, headers, data, timeout_s, response_headers
+    )
     if urlsplit(endpoint).scheme != "https":
         return send(None)
     from node.cli.client_tls import choose_tls_context, trust_exactly
@@ -183,6 +189,7 @@ def _send_request(
     headers: Mapping[str, str],
     body: bytes,
     timeout_s: float,
+    response_headers: dict[str, str] | None,
     context: ssl.SSLContext | None,
 ) -> tuple[int, bytes]:
     import http.client
@@ -204,6 +211,8 @@ def _send_request(
             )
         if response.length:  # read(n) does not notice a connection that ends early
             raise http.client.IncompleteRead(content, response.length)
+        if response_headers is not None:
+            response_headers |= {name.lower(): value for name, value in response.getheaders()}
         return response.status, content
     except (OSError, http.client.HTTPException) as error:
         raise explain_failure(endpoint, error, timeout_s) from error

@@ -18,7 +18,8 @@ from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console.object_routes import Key
 from node.api.console.object_transfer import format_content_disposition
 from node.base.errors import CodedError
-from node.base.model.names import quote_key_for_link
+from node.base.model.buckets import BUCKET_ID
+from node.base.model.names import check_bucket_name, quote_key_for_link
 
 MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
 
@@ -85,6 +86,8 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
             raise CodedError(
                 "InvalidRequest", "A presigned URL requires a console session and a Host header."
             )
+        check_bucket_name(bucket)
+        info = await services.store.head_bucket(bucket, deadline=get_request_deadline(request))
         query = [("versionId", wanted.version)] if wanted.version else []
         if wanted.method == "GET":
             await services.data.run_operation(
@@ -96,6 +99,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
                 query=dict(query),
                 deadline=get_request_deadline(request),
             )
+        query.append((BUCKET_ID, info.incarnation))
         if wanted.upload_id:
             query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]
         if wanted.key.startswith("/"):

@@ -9,7 +9,7 @@ from node.app.core import ProcessCore
 from node.base.model.minio_events import MinioEventFormat
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import get_logger
-from node.services.buckets.access_log import AccessLog
+from node.services.buckets.access_log import AccessLog, LogDestination
 from node.services.buckets.emptiness import EmptinessChecker
 from node.services.buckets.quota import QuotaEnforcer
 from node.services.buckets.usage import UsageReader
@@ -143,7 +143,15 @@ def build_object_store(
         reader=reader,
         commits=commits,
     )
-    deliver, log = log_writer.put_log_or_inventory_file, get_logger("holdfast.access_log")
+    log = get_logger("holdfast.access_log")
+
+    async def deliver(
+        owner: str, target: LogDestination, key: str, data: bytes, deadline: float
+    ) -> object:
+        return await log_writer.put_log_or_inventory_file(
+            owner, target.bucket, key, data, deadline, bucket_id=target.bucket_id
+        )
+
     settings = core.settings
     minio_format = MinioEventFormat(
         "" if settings.any_region else settings.region, cluster_id.hex()

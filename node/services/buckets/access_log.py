@@ -36,11 +36,15 @@ class PartitionDateSource(StrEnum):
 
 
 class LogDestination(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The destination of a bucket's access log. `dates` is None if names are not partitioned."""
+    """The destination of a bucket's access log. `dates` is None if names are not partitioned.
+
+    `bucket_id` is the destination's `incarnation` if it was chosen in the console. Otherwise its name decides.
+    """
 
     bucket: str
     prefix: str
     dates: PartitionDateSource | None = None
+    bucket_id: str = ""
 
 
 _encoder = msgspec.json.Encoder()
@@ -51,8 +55,8 @@ def encode_log_destination(target: LogDestination | None) -> str:
     return "" if target is None else _encoder.encode(target).decode()
 
 
-# Takes the owner, bucket, key, data and deadline.
-Put = Callable[[str, str, str, bytes, float], Awaitable[object]]
+# Takes the owner, destination, key, data and deadline.
+Put = Callable[[str, LogDestination, str, bytes, float], Awaitable[object]]
 # The owner (a bucket's may change), the target, and the day of the requests if names include it.
 _Destination = tuple[str, LogDestination, str]
 
@@ -122,7 +126,7 @@ class AccessLog:
             and self._clock.monotonic() - self._dropped_at < 2 * ACCESS_LOG_AGE_S
         ):
             raise Unavailable(
-                f"lines are dropped, because the bucket {self._missing_bucket} does not exist"
+                f"lines are dropped, because the bucket {self._missing_bucket} does not exist or was replaced"
             )
 
     async def flush(self, *, everything: bool = False) -> None:
@@ -148,7 +152,7 @@ class AccessLog:
         key = target.prefix + self._new_object_name(target, day)
         deadline = self._clock.monotonic() + ACCESS_LOG_WRITE_S
         try:
-            await self._put(owner, target.bucket, key, b"".join(lines), deadline)
+            await self._put(owner, target, key, b"".join(lines), deadline)
         except NoSuchBucket:
             self._observer.count_dropped_log_lines(len(lines))
             self._missing_bucket, self._dropped_at = target.bucket, self._clock.monotonic()

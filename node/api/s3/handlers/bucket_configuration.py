@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from xml.etree.ElementTree import Element
 
+import msgspec
+
 from node.api.s3 import bucket_access_rules as rules
 from node.api.s3 import cors
 from node.api.s3.authorization import authorizer, requester_pays
@@ -358,6 +360,10 @@ async def put_logging(request: Request) -> Reply:
             place = f"{account}/{request.services.region}/{request.bucket}/"
             target = LogDestination(target.bucket, target.prefix + place, target.dates)
         await request.authorize("s3:PutObject", target.bucket, target.prefix + "log")
+        # Only the console's request lacks headers. In a client's own document the name decides, as at AWS.
+        if not request.header_list:
+            chosen = await request.store.head_bucket(target.bucket, deadline=request.deadline)
+            target = msgspec.structs.replace(target, bucket_id=chosen.incarnation)
     setting = {access_log.TARGET: access_log.encode_log_destination(target)}
     return await replace(LOGGING, derived=lambda _: setting).put(request)
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from node.base.errors import NoSuchBucket
 from node.base.limits import LIST_PAGE_S
 from node.base.model.buckets import NO_SETTINGS, BucketInfo, BucketPage, BucketUsage
 from node.base.model.encryption import DEFAULT_ENCRYPTION
@@ -43,7 +45,24 @@ class BucketOperations(StoreOperations):
     async def create_bucket(
         self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
     ) -> BucketInfo:
+        await self._abort_orphaned_uploads(bucket, deadline)
         return await self.buckets.create(bucket, owner, settings, deadline=deadline)
+
+    async def _abort_orphaned_uploads(self, bucket: str, deadline: float) -> None:
+        """Finishes what an interrupted `delete_bucket` has left, so that a new bucket does not get those uploads."""
+        page = FIRST_PAGE
+        while await self.emptiness.may_have_uploads(bucket, deadline=deadline):
+            listed = await self.uploads.list_uploads(bucket, page, deadline=deadline)
+            with suppress(NoSuchBucket):  # after the listing, so that none of them is a successor's
+                await self.head_bucket(bucket, deadline=deadline)
+                return
+            for each in listed.uploads:
+                await self.uploads.delete_upload_deferring_parts(
+                    bucket, each.key, each.upload_id, deadline
+                )
+            if listed.next_key is None:
+                return
+            page = ListRequest(after=listed.next_key, after_id=listed.next_upload_id or "")
 
     async def restore_bucket(
         self,

@@ -137,10 +137,12 @@ class WriteOperations(StoreOperations):
         data: bytes,
         deadline: float,
         new: NewObjectMetadata = PLAIN_TEXT,
+        *,
+        bucket_id: str = "",
     ) -> Record:
-        """Writes an access log or inventory file. Raises NoSuchBucket if another owner has recreated the bucket."""
+        """Writes an access log or inventory file. Raises NoSuchBucket if the bucket has another owner or id now."""
         info = await self.buckets.get(bucket, deadline=deadline)
-        if info.owner != owner:
+        if info.owner != owner or bucket_id not in ("", info.incarnation):
             raise NoSuchBucket(bucket=bucket)
         return await self.put(bucket, key, BytesBody(data), new, known=info, deadline=deadline)
 

@@ -38,11 +38,13 @@ class Receiver:
     def _dropped(self, n: int) -> None:
         self.dropped += n
 
-    async def _put(self, owner: str, bucket: str, key: str, data: bytes, deadline: float) -> None:
+    async def _put(
+        self, owner: str, target: LogDestination, key: str, data: bytes, deadline: float
+    ) -> None:
         assert owner == "root"
         if self.failure is not None:
             raise self.failure
-        self.objects[f"{bucket}/{key}"] = data
+        self.objects[f"{target.bucket}/{key}"] = data
 
     def note(self, text: str, *, on: bool = True, dates: PartitionDateSource | None = None) -> None:
         target = LogDestination("logs", "photos/", dates)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from node.api.s3.authorization.bucket_links import check_link
 from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.handlers.steps.events import require_event_room
 from node.api.s3.handlers.steps.gated_changes import READ_METHODS, run_change
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
+from node.base.model.buckets import BUCKET_ID
 
 
 async def authorize_operation(request: Request, operation: Operation) -> None:
@@ -27,6 +29,8 @@ async def authorize_operation(request: Request, operation: Operation) -> None:
 async def run_handler[T](request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
     """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
     assert request.operation is not None
+    if BUCKET_ID in request.query and request.key:
+        await check_link(request)
     try:
         if request.method in READ_METHODS:
             return await handler(request)
