@@ -155,6 +155,23 @@ def test_deleting_a_bucket_names_its_keys(node, bucket):
     assert lines[2:] == [f"  holdfast key delete {key['access_key']}"]
 
 
+def test_a_key_and_a_link_end_with_their_bucket(node, bucket):
+    node.s3.put_object(Bucket=bucket, Key="a", Body=b"old")
+    key, s3 = create_key(node, bucket)
+    link = run_as(node, (key["access_key"], key["secret_key"]), "share", f"{bucket}/a").stdout
+    links = [link.strip(), node.command("share", f"{bucket}/a").splitlines()[0]]
+    assert [request("GET", each).body for each in links] == [b"old", b"old"]
+    node.command("bucket", "delete", bucket, "--force", "--yes")
+    assert error_of(s3.create_bucket, Bucket=bucket) == "AccessDenied"
+    node.command("bucket", "create", bucket)
+    node.s3.put_object(Bucket=bucket, Key="a", Body=b"new")
+    assert error_of(s3.get_object, Bucket=bucket, Key="a") == "AccessDenied"
+    assert [request("GET", each).status for each in links] == [403, 403]
+    assert f"none: the bucket {bucket} was deleted" in node.command("key", "list")
+    node.command("key", "delete", key["access_key"])
+    assert key["user"] not in user_names(node)
+
+
 def test_a_read_only_key_changes_nothing(node, bucket):
     node.s3.put_object(Bucket=bucket, Key="a", Body=b"1")
     _, s3 = create_key(node, bucket, "--read-only")
@@ -261,17 +278,29 @@ def test_a_key_is_made_only_in_the_account_of_its_bucket(node, bucket):
 def test_a_key_survives_every_way_of_copying_the_store(servers):
     primary, copy = Holdfast(servers, "primary"), Holdfast(servers, "copy")
     primary.s3.create_bucket(Bucket="photos")
+    ended, _ = create_key(primary, "photos")
+    primary.s3.delete_bucket(Bucket="photos")
+    primary.s3.create_bucket(Bucket="photos")
     key, _ = create_key(primary, "photos")
     (servers.dir / "store.toml").write_text(primary.command("config", "export", "--with-keys"))
     (servers.dir / "passphrase").write_text("correct horse battery staple")
     backup = ("store.backup", "--passphrase-file", "passphrase")
     primary.command("backup", "create", *backup)
+    assert "No changes" in primary.command("config", "apply", "store.toml")
     for words in (("backup", "restore", *backup), ("config", "apply", "store.toml")):
         copy.command(*words)
         s3 = copy.client(keys=(key["access_key"], key["secret_key"]))
         s3.put_object(Bucket="photos", Key="a")
         assert error_of(s3.list_buckets) == "AccessDenied"
-        copy.command("key", "delete", key["access_key"])
+        old = copy.client(keys=(ended["access_key"], ended["secret_key"]))
+        assert error_of(old.get_object, Bucket="photos", Key="a") == "AccessDenied"
+        assert "No changes" in copy.command("config", "apply", "store.toml")
+        copy.command("bucket", "delete", "photos", "--force", "--yes")
+        copy.s3.create_bucket(Bucket="photos")
+        assert error_of(s3.put_object, Bucket="photos", Key="a") == "AccessDenied"
+        copy.s3.delete_bucket(Bucket="photos")
+        for each in (key, ended):
+            copy.command("key", "delete", each["access_key"])
         assert user_names(copy) == set()
 
 
