@@ -1,6 +1,7 @@
 """Operations on additional accounts, and on the OpenID Connect identity providers of any account.
 
-Ownership is by account name, so an account that is deleted and recreated keeps its buckets and objects.
+An account is stored under an owner name that no other account ever has. Its id and canonical id are derived from
+that, so a later account with the same display name inherits nothing (decision 0017).
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from .directory import MAX_ACCESS_KEYS, USER_NAME, check_access_key, check_limit, check_name
-from .entities import AccountRecord
+from .entities import AccountRecord, account_display_name, unique_account_owner_name
 from .errors import (
     AccessKeyExists,
     AccountExists,
@@ -25,7 +26,7 @@ from .errors import (
     ProviderExists,
 )
 from .ids import bind_trust_policies
-from .model import ACCOUNT_ID, AccessKey, Directory, KeyStatus, Provider
+from .model import ACCOUNT_ID, AccessKey, Account, Directory, KeyStatus, Provider
 from .row_documents import write_document
 from .row_map import run_steps
 from .rows import Entity, Header, Index, row_key, scan_table
@@ -42,14 +43,15 @@ _URL = re.compile(
 
 
 def derive_account_id(name: str) -> str:
-    """Returns the 12-digit id for an account name. It is deterministic and never that of the default account."""
+    """Returns the 12-digit id for an account's owner name. It is never that of the default account."""
     digest = hashlib.sha256(b"holdfast-account:" + name.encode()).digest()
     return str(10**11 + int.from_bytes(digest[:8], "big") % (9 * 10**11))
 
 
 def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float) -> Directory:
     check_name(USER_NAME, "account", name)
-    identifier = derive_account_id(name)
+    owner = unique_account_owner_name(name, key, now_s)
+    identifier = derive_account_id(owner)
     if (
         name in directory.list_owner_spellings(name)
         or identifier in directory.directories_by_account
@@ -62,22 +64,27 @@ def add_account(directory: Directory, name: str, key: AccessKey, *, now_s: float
     editor = directory.start_next_version()
     editor.put(
         directory.account,
-        AccountRecord(id=identifier, name=name, access_keys=(key,), created_s=now_s),
+        AccountRecord(id=identifier, name=owner, access_keys=(key,), created_s=now_s),
     )
-    editor.set_header(identifier, Header(owner=name))
+    editor.set_header(identifier, Header(owner=owner))
     return directory.with_rows(editor.finish())
 
 
-def remove_account(directory: Directory, name: str) -> Directory:
-    """Removes an account and its keys. Its buckets and objects remain, for a later account of the same name."""
-    account = directory.account_index.get(name)
+def get_account(directory: Directory, name: str) -> Account:
+    account = directory.find_account(name)
     if account is None:
-        raise NoSuchAccount(name)
+        raise NoSuchAccount(account_display_name(name))
+    return account
+
+
+def remove_account(directory: Directory, name: str) -> Directory:
+    """Removes an account and its keys. Its buckets and objects remain, in the default account."""
+    account = get_account(directory, name)
     inside = account.identities
     if inside.user_index or inside.group_index or inside.role_index or inside.custom_policy_index:
-        raise AccountInUse(name)
+        raise AccountInUse(account.display_name)
     editor = directory.start_next_version()
-    editor.remove(directory.account, directory.account_records[name])
+    editor.remove(directory.account, directory.account_records[account.name])
     left: tuple[Entity, ...] = (*inside.providers, *inside.mfa_devices, *inside.master_keys)
     for entity in left:
         editor.remove(account.id, entity)
@@ -94,9 +101,9 @@ def change_account_keys(
     found = _get_account_by_id(directory, account)
     keys = change(found.access_keys)
     if not any(key.status is KeyStatus.ACTIVE for key in keys):
-        raise LastAccessKey(found.name)
+        raise LastAccessKey(found.display_name)
     if len(keys) > MAX_ACCESS_KEYS:
-        raise LimitExceeded("access key", found.name, MAX_ACCESS_KEYS)
+        raise LimitExceeded("access key", found.display_name, MAX_ACCESS_KEYS)
     return directory.with_changes(msgspec.structs.replace(found, access_keys=keys))
 
 

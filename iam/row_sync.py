@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from . import rows as layout
-from .entities import ACCOUNT_ID, MasterKey, MfaDevice
+from .entities import ACCOUNT_ID, MasterKey, MfaDevice, account_display_name
 from .row_map import ROWS_PER_STEP, RowChanges, RowMap, Steps
 from .rows import SEPARATOR, Header, Index, RowEditor, read_header, scan_table
 
@@ -159,7 +159,7 @@ def describe_replaced(own: RowMap, new: RowMap, changes: RowChanges) -> Steps[li
             continue
         account, table, name, _ = row
         header = read_header(own, account) or Header()
-        where = f" of account {header.owner}" if header.owner else ""
+        where = f" of account {account_display_name(header.owner)}" if header.owner else ""
         if table == Index.USER_GROUPS:
             user, _, group = name.partition(SEPARATOR)
             names.append(f"user {user} in group {group}{where}")

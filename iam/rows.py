@@ -87,7 +87,7 @@ class Index(StrEnum):
     ACCESS_KEYS = "k"  # access key id: account, user (empty for the account's own key)
     PRINCIPAL_IDS = "n"  # id of a user or role: ARN
     CANONICAL_USERS = "c"  # canonical id: name of a user of the default account
-    CANONICAL_ACCOUNTS = "q"  # canonical id: account name
+    CANONICAL_ACCOUNTS = "q"  # canonical id: owner name of an account
     ALIASES = "l"  # alias, account: ""
     UNBOUND_ROLES = "x"  # account, role whose trust policy has no principal ids yet: ""
 

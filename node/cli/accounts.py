@@ -56,7 +56,10 @@ def _create_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -
 
 
 def _delete_account(api: AdminApi, name: AccountName) -> None:
-    """Delete an account. It must have no users, groups, roles or policies. Its buckets are kept."""
+    """Delete an account. It must have no users, groups, roles or policies.
+
+    Its buckets are kept, and pass to the root user's account. A new account with the same name inherits nothing.
+    """
     api.request("DELETE", f"/accounts/{quote_path_segment(name)}")
     print_line(f"Deleted account {name}. Any buckets that it owned are kept.")
 

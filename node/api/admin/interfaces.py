@@ -6,7 +6,7 @@ handler cannot skip authorization. Status pages use cached reports, so an offlin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -81,6 +81,7 @@ class AccountsAndMasterKeys(Protocol):
 
     @property
     def account_records(self) -> Table[AccountRecord]: ...
+    def iter_accounts_after(self, name: str) -> Iterator[AccountRecord]: ...
     @property
     def master_keys(self) -> tuple[MasterKey, ...]: ...
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from iam.backup_records import IdentityRecord, is_restored, list_access_key_ids, sort_records
+from iam.entities import account_display_name
 from node.base.limits import KIB
 from node.base.model.buckets import MIGRATION, RESTORING
 from node.base.model.copy_coverage import CopyGap, OtherStores, find_copy_gap
@@ -129,8 +130,8 @@ def _plan_remote_claims(plan: RestorePlan, backup: Backup, cluster: Backup) -> N
             plan.remote_claims.append(claim)
         elif owner != claim.owner:
             plan.warnings.append(
-                f"the remote bucket {claim.target}/{claim.bucket} stays with the account {owner}, "
-                f"although it belonged to {claim.owner}"
+                f"the remote bucket {claim.target}/{claim.bucket} stays with the account "
+                f"{account_display_name(owner)}, although it belonged to {account_display_name(claim.owner)}"
             )
 
 

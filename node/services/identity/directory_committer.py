@@ -80,8 +80,7 @@ class DirectoryCommitter:
                 is_same = directory is base.directory and link == base.stored_link
                 if is_same and not (rewrite and self.is_rewrite_due(base.version)):
                     return base, False
-                # Older nodes identify owners by user name only.
-                if not is_copy and not self._nodes_below_level(IDENTITIES):
+                if not is_copy:
                     directory = await run_in_steps(
                         assign_owner_names_in_steps(base.directory, directory)
                     )

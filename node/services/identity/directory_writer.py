@@ -26,7 +26,7 @@ from node.services.identity.replica import DirectoryReplica
 from node.services.identity.steps import run_in_steps
 from node.services.identity.stored_link import require_primary
 
-# Called with an account's name and a deadline, so that the default account can list the buckets it leaves.
+# Called with an account's owner name and a deadline, so that the default account can list the buckets it leaves.
 RelabelBuckets = Callable[[str, float], Awaitable[None]]
 
 
@@ -81,7 +81,7 @@ class DirectoryWriter:
             lambda directory: accounts.add_account(directory, name, key, now_s=now_s),
             deadline=deadline,
         )
-        return changed.account_index[name]
+        return accounts.get_account(changed, name)
 
     async def export_identities(self, *, deadline: float) -> bytes:
         """Returns the identities of all accounts with their secrets, for `copy_identities` of another cluster."""
@@ -106,17 +106,18 @@ class DirectoryWriter:
 
     async def delete_account(self, name: str, *, deadline: float) -> None:
         """Relabels the buckets first, which shows them to nobody, so that a failure can be retried."""
+        snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
+        owner = accounts.get_account(snapshot.directory, name).name
         if self.relabel_buckets is not None:
-            snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
-            accounts.remove_account(snapshot.directory, name)  # raises if it would be refused
+            accounts.remove_account(snapshot.directory, owner)  # raises if it would be refused
             require_primary(snapshot.stored_link)
-            await self.relabel_buckets(name, deadline)
+            await self.relabel_buckets(owner, deadline)
         await self._replica.update(
-            lambda directory: accounts.remove_account(directory, name), deadline=deadline
+            lambda directory: accounts.remove_account(directory, owner), deadline=deadline
         )
         if self.relabel_buckets is not None:  # for those that were created in the meantime
             with suppress(HoldfastError):
-                await self.relabel_buckets(name, deadline)
+                await self.relabel_buckets(owner, deadline)
 
     async def change_account_keys(
         self,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from iam.entities import owner_display_name
 from node.base.errors import NoSuchBucket
 from node.base.limits import REPLICATION_OPEN_S
 from node.base.model.buckets import BucketInfo
@@ -64,7 +65,8 @@ class CollisionGuard:
             info.owner, destination, uses, deadline=deadline
         )
         if refusal and _has_enabled_rule(info, destination):
-            summary = f"the bucket {info.name} of {info.owner} is not replicated, because {refusal}"
+            owner = owner_display_name(info.owner)
+            summary = f"the bucket {info.name} of {owner} is not replicated, because {refusal}"
             self._collisions[info.name, destination] = summary
         else:
             self._collisions.pop((info.name, destination), None)

@@ -11,7 +11,7 @@ import hmac
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 
-from iam.entities import ROOT, owner_display_name
+from iam.entities import ROOT, account_display_name, is_unique_user_owner_name
 from iam.errors import AuthError
 from node.base.errors import CodedError, LockContended, NoSuchBucket
 from node.base.model.remote_buckets import RemoteClaim
@@ -136,7 +136,8 @@ class RemoteBucketOwners:
     ) -> tuple[RemoteClaim, str]:
         """Returns the claim as it should be stored, and the reason for a refusal or ""."""
         server, bucket = remote = self._identify(destination)
-        assigned = self._assigned.get(remote, [])
+        names = self._assigned.get(remote, [])
+        assigned = [await self._find_owner_name(name, deadline) for name in names]
         accounts = previous.accounts if previous else ()
         is_known = owner in accounts or owner in assigned
         account = owner if is_known else await self._get_account(owner, deadline)
@@ -144,13 +145,13 @@ class RemoteBucketOwners:
         if account in assigned:
             holder = holder if holder in assigned else account
         elif assigned:
-            holder, refusal = holder or assigned[0], f"is assigned to {', '.join(assigned)}"
+            holder, refusal = holder or assigned[0], f"is assigned to {', '.join(names)}"
         elif remote in self._cold:
             holder, refusal = holder or DEFAULT_ACCOUNT, "is used for cold storage"
         else:
             holder = holder or await self._find_first_user(remote, uses, deadline) or account
             if holder != account:
-                refusal = f"belongs to the account {holder}"
+                refusal = f"belongs to {self._describe_account(holder)}"
             elif await self._is_foreign_local_bucket(account, destination, deadline):
                 refusal = "is another account's bucket in this cluster"
         if account != DEFAULT_ACCOUNT and account not in accounts:
@@ -160,6 +161,17 @@ class RemoteBucketOwners:
         target = previous.target if previous and keeps_name else destination.partition("/")[0]
         claim = RemoteClaim(bucket, server, target, holder, accounts)
         return claim, refusal and f"{destination} {refusal}"
+
+    async def _find_owner_name(self, name: str, deadline: float) -> str:
+        """The setting has display names. Claims have owner names, so that none passes to a namesake."""
+        if name == DEFAULT_ACCOUNT:
+            return name
+        account = (await self._get_identity().get_directory(deadline=deadline)).find_account(name)
+        return name if account is None else account.name
+
+    def _describe_account(self, owner: str) -> str:
+        exists = owner == DEFAULT_ACCOUNT or self._get_identity().is_account(owner)
+        return f"the {'' if exists else 'deleted '}account {account_display_name(owner)}"
 
     def _get_server(self, target: str) -> str:
         return self._targets.servers.get(target, f"unknown target {target}")
@@ -193,7 +205,7 @@ class RemoteBucketOwners:
         return DEFAULT_ACCOUNT if DEFAULT_ACCOUNT in accounts else next(iter(accounts), "")
 
     async def _get_account(self, owner: str, deadline: float) -> str:
-        if owner == DEFAULT_ACCOUNT or owner != owner_display_name(owner):  # root, or a user
+        if owner == DEFAULT_ACCOUNT or is_unique_user_owner_name(owner):
             return DEFAULT_ACCOUNT
         identity = self._get_identity()
         directory = await identity.get_directory(deadline=deadline)

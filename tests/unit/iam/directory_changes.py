@@ -26,7 +26,7 @@ def make_random_change(rng: random.Random, now_s: float) -> Callable[[Directory]
     one, other, name = rng.choice(NAMES), rng.choice(NAMES), rng.choice(ACCOUNTS)
     key = AccessKey(id=rng.choice(KEYS), secret=f"secret-{now_s:04}", created_s=now_s)
     holder = {rng.choice(("user", "group", "role")): one}
-    account = rng.choice((ACCOUNT_ID, accounts.derive_account_id(name)))
+    is_default = rng.choice((True, False))
     status, text = rng.choice(list(KeyStatus)), policy_text(rng.random())
     device = MfaDevice(name=other, secret=b"s" * 20, created_s=now_s)
     step = int(now_s // mfa.STEP_S)
@@ -60,12 +60,16 @@ def make_random_change(rng: random.Random, now_s: float) -> Callable[[Directory]
             lambda d: mfa.remove_device(d, other),
         )
     )
+
+    def account(directory: Directory) -> str:
+        return ACCOUNT_ID if is_default else accounts.get_account(directory, name).id
+
     return rng.choice(
         (
-            *[lambda d: accounts.modify_account(d, account, inside)] * 40,
+            *[lambda d: accounts.modify_account(d, account(d), inside)] * 40,
             lambda d: accounts.add_account(d, name, key, now_s=now_s),
             lambda d: accounts.remove_account(d, name),
-            lambda d: accounts.change_account_keys(d, account, lambda keys: (key,)),
-            lambda d: accounts.set_alias(d, account, one.strip("bo")),
+            lambda d: accounts.change_account_keys(d, account(d), lambda keys: (key,)),
+            lambda d: accounts.set_alias(d, account(d), one.strip("bo")),
         )
     )

@@ -75,7 +75,7 @@ def world() -> Directory:
     directory = ops.add_user(Directory(), "ann", now_s=1.0)
     directory = ops.add_access_key(directory, "ann", key("ANN"))
     directory = accounts.add_account(directory, "red", key("RED"), now_s=1.0)
-    red = directory.account_index["red"].id
+    red = accounts.get_account(directory, "red").id
 
     def fill(inside: Directory) -> Directory:
         inside = ops.add_user(inside, "ann", now_s=1.0)
@@ -97,20 +97,20 @@ def who(directory: Directory, key_id: str) -> Principal:
 def test_an_allow_on_one_side_is_not_enough_between_accounts() -> None:
     directory = world()
     red, user = who(directory, "HFRED"), who(directory, "HFREDANN")
-    assert (red.kind, red.owner, user.owner) == (PrincipalKind.OWNER, "red", "red")
+    assert (red.kind, red.name, user.owner) == (PrincipalKind.OWNER, "red", red.owner)
     for each in (red, user):
-        assert authorize(directory, each, GET, owner="red") is ALLOW
+        assert authorize(directory, each, GET, owner=red.owner) is ALLOW
         assert authorize(directory, each, GET, owner="ann") is NOTHING
         assert authorize(directory, each, GET, owner="root") is NOTHING
         opened = bucket_policy("Allow", {"AWS": red.account})
         assert authorize(directory, each, GET, resource_policy=opened, owner="root") is ALLOW
         assert authorize(directory, each, PUT, resource_policy=opened, owner="root") is NOTHING
         denied = bucket_policy("Deny", {"AWS": red.account})
-        assert authorize(directory, each, GET, resource_policy=denied, owner="red") is DENY
+        assert authorize(directory, each, GET, resource_policy=denied, owner=red.owner) is DENY
     ann = who(directory, "HFANN")
     opened = bucket_policy("Allow", {"AWS": ann.arn})
     assert authorize(directory, ann, GET, resource_policy=opened, owner="root") is ALLOW
-    assert authorize(directory, ann, GET, resource_policy=opened, owner="red") is NOTHING
+    assert authorize(directory, ann, GET, resource_policy=opened, owner=red.owner) is NOTHING
 
 
 def test_other_accounts_cannot_administer_the_cluster() -> None:
@@ -122,8 +122,8 @@ def test_other_accounts_cannot_administer_the_cluster() -> None:
 
 def test_invalid_account_operations_are_rejected() -> None:
     directory = world()
-    red = directory.account_index["red"].id
-    assert red == accounts.derive_account_id("red") != ACCOUNT_ID and len(red) == 12
+    red = accounts.get_account(directory, "red").id
+    assert red != ACCOUNT_ID and len(red) == 12
     for name in ("red", "ann", "root"):
         with pytest.raises(AccountExists):
             accounts.add_account(directory, name, key("NEW"), now_s=1.0)
@@ -194,7 +194,9 @@ def test_a_bucket_policy_that_names_the_session_is_not_narrowed() -> None:
     assert authorize(directory, narrowed, GET, resource_policy=opened) is ALLOW
     denied = assumed(policy=policy("Deny", "s3:Get*"))
     assert authorize(directory, denied, GET, resource_policy=opened) is DENY
-    abroad = authorize(directory, narrowed, GET, resource_policy=opened, owner="red")
+    abroad = authorize(
+        directory, narrowed, GET, resource_policy=opened, owner=who(directory, "HFRED").owner
+    )
     assert abroad is NOTHING
 
 
@@ -275,7 +277,7 @@ def test_assume_role_permissions() -> None:
     assert not may({"AWS": ACCOUNT_ID}) and may({"AWS": ACCOUNT_ID}, own=allowed)
     assert not may({"AWS": ann + "a"}, own=allowed), "own policies do not open a role"
     assert not may({"AWS": ann}, own=policy("Deny", "sts:*"))
-    red = accounts.derive_account_id("red")
+    red = accounts.get_account(world(), "red").id
     assert may({"AWS": red}, "HFREDANN") and may({"AWS": red}, "HFRED")
     assert not may({"AWS": ACCOUNT_ID}, "HFREDANN")
     directory, role = with_role({"AWS": ann})
@@ -315,7 +317,9 @@ def test_format_1_is_read_and_still_written_while_it_is_enough() -> None:
     assert msgspec.msgpack.decode(again)["format"] == 1
 
 
-def test_format_2_is_written_once_it_is_needed_and_read_back() -> None:
+def test_format_2_is_written_once_it_is_needed_and_read_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     plain, ann = Directory(), "ann"
     plain = ops.add_user(plain, ann, now_s=1.0)
     url = "https://login.example.org"
@@ -333,6 +337,9 @@ def test_format_2_is_written_once_it_is_needed_and_read_back() -> None:
         assert msgspec.msgpack.decode(raw)["format"] == 2
         assert stored.decode(raw) == directory
     raw = (GOLDEN / "directory-2.msgpack").read_bytes()
+    monkeypatch.setattr(
+        accounts, "unique_account_owner_name", lambda name, *_: name
+    )  # as it was then
     assert stored.decode(raw) == with_role("*")[0]
 
 
@@ -342,7 +349,7 @@ def test_identity_providers_of_other_accounts_require_https() -> None:
     with pytest.raises(InvalidName):
         accounts.modify_account(
             world(),
-            accounts.derive_account_id("red"),
+            accounts.get_account(world(), "red").id,
             lambda inside: accounts.add_provider(inside, plain),
         )
 

@@ -125,7 +125,7 @@ def test_principal_in_a_resource_policy_determines_whether_a_boundary_applies() 
 def test_between_accounts_both_sides_have_to_allow() -> None:
     key = AccessKey(id="HFred", secret="s" * 40, created_s=1.0)
     directory = accounts.add_account(Directory(), "red", key, now_s=1.0)
-    red = accounts.derive_account_id("red")
+    red = accounts.get_account(directory, "red").id
     reads = document({"Action": "s3:GetObject", "Resource": "arn:aws:s3:::prod/*"})
     directory = accounts.modify_account(
         directory, red, lambda inside: user(user(inside, "dev", reads), "guest")

@@ -18,12 +18,12 @@ KEY = AccessKey(id="ZOEKEY", secret="12345678", created_s=1.0)
 ZOE, ANN = User(name="zoe", access_keys=(KEY,), created_s=1.0), User(name="ann", created_s=2.0)
 TEAM = Group(name="team", members=("zoe", "ann"), created_s=3.0)
 DIRECTORY = Directory(version=7, users=(ZOE, ANN), groups=(TEAM,))
-RED = accounts.derive_account_id("red")
+WITH_RED = accounts.add_account(DIRECTORY, "red", replace(KEY, id="REDKEY"), now_s=4.0)
+RED = accounts.get_account(WITH_RED, "red").id
 
 
 def build_with_account() -> Directory:
-    directory = accounts.add_account(DIRECTORY, "red", replace(KEY, id="REDKEY"), now_s=4.0)
-    return accounts.within(directory, RED, lambda inside: ops.add_user(inside, "uma", now_s=5.0))
+    return accounts.within(WITH_RED, RED, lambda inside: ops.add_user(inside, "uma", now_s=5.0))
 
 
 def test_fields_are_kept_as_given() -> None:
@@ -49,7 +49,7 @@ def test_a_replaced_field_takes_effect() -> None:
         build_with_account(), RED, lambda inside: replace(inside, users=(*inside.users, ANN))
     )
     assert {*changed.identities[RED].user_index} == {"uma", "ann"} and changed.users == (ZOE, ANN)
-    assert changed.account_index["red"] == changed.accounts[0]
+    assert changed.find_account("red") == changed.accounts[0]
 
 
 def test_it_is_encoded_and_copied_without_loss() -> None:

@@ -124,7 +124,7 @@ def _two_accounts() -> tuple[Directory, str]:
     for name in ("red", "blue"):
         key = AccessKey(id=name.upper(), secret="12345678", created_s=1.0)
         directory = accounts.add_account(directory, name, key, now_s=1.0)
-    return directory, accounts.derive_account_id("red")
+    return directory, accounts.get_account(directory, "red").id
 
 
 def test_an_account_sees_and_changes_nothing_of_another() -> None:
@@ -133,7 +133,7 @@ def test_an_account_sees_and_changes_nothing_of_another() -> None:
     directory = accounts.remove_account(ops.add_user(directory, "otto", now_s=1.0), "blue")
     for result in (stale, Directory(users=stale.users)):
         changed = accounts.modify_account(directory, red, lambda _, result=result: result)
-        assert list(changed.account_index) == ["red"] and list(changed.user_index) == ["otto"]
+        assert [each.id for each in changed.accounts] == [red] and [*changed.user_index] == ["otto"]
         inside = changed.directories_by_account[red]
         assert list(inside.user_index) == ["ann"] and list(inside.directories_by_account) == [red]
         assert list(inside.arns_by_principal_id.values()) == [iam_arn(red, "user", "ann")]

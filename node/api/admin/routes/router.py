@@ -435,11 +435,11 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
                 models.Account(
                     id=canonical_id(each.name),
                     account_id=each.id,
-                    display_name=each.name,
+                    display_name=each.display_name,
                     access_keys=tuple(key.id for key in each.access_keys),
                     created_s=each.created_s,
                 )
-                for each in islice(directory.account_records.iter_after(after), limits.ADMIN_PAGE)
+                for each in islice(directory.iter_accounts_after(after), limits.ADMIN_PAGE)
             )
         )
 
@@ -453,7 +453,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
         return models.CreatedAccount(
             id=canonical_id(made.name),
             account_id=made.id,
-            display_name=made.name,
+            display_name=made.display_name,
             access_key=key.id,
             secret_key=key.secret,
         )
@@ -462,7 +462,7 @@ def _add_account_routes(router: APIRouter, services: RouteServices, access: Acce
         "/accounts/{name}", status_code=204, dependencies=requires("organizations:CloseAccount")
     )
     async def delete_account(request: Request, name: str) -> None:
-        """Deletes an account and its keys. Its buckets remain accessible to root, and to the account if recreated."""
+        """Deletes an account and its keys. Its buckets pass to the default account; a namesake inherits nothing."""
         await services.identity.directory_writer.delete_account(
             name, deadline=get_request_deadline(request)
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from iam import directory as ops
 from iam import policies
+from iam.entities import account_display_name
 from iam.model import Directory, PrincipalKind
 from iam.rows import ASSIGNED_DEVICES, POLICY_VERSIONS
 from node.api.iam import responses
@@ -141,5 +142,5 @@ async def raise_no_login_profile(call: IamRequest) -> None:
 
 async def list_aliases(call: IamRequest) -> Element:
     """Returns the account's alias, or else its name. The default account has no name."""
-    name = call.account_directory.alias or call.account_directory.owner
+    name = call.account_directory.alias or account_display_name(call.account_directory.owner)
     return {"AccountAliases": [name] if name else [], "IsTruncated": False}

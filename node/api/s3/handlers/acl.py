@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from iam.entities import account_display_name
 from iam.errors import AuthError
 from iam.model import canonical_id
 from node.api.s3.authorization import acl
@@ -84,7 +85,8 @@ async def _render_grantee(request: Request, grantee: str) -> Xml:
         kind, content = "Group", elements(URI=grantee)
     else:
         name = await request.services.identity.get_owner_name(grantee, deadline=request.deadline)
-        kind, content = "CanonicalUser", elements(ID=grantee, DisplayName=name or None)
+        shown = account_display_name(name) or None
+        kind, content = "CanonicalUser", elements(ID=grantee, DisplayName=shown)
     # minio-java fails without this element, which AWS does not send.
     repeated = elements(Type=kind if request.services.minio_compatible else None)
     return element("Grantee", content, repeated, attributes={"xmlns:xsi": XSI, "xsi:type": kind})

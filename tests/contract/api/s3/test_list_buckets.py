@@ -81,9 +81,10 @@ def test_the_default_account_lists_the_buckets_of_a_deleted_account(
         assert list_names(guest) == reds + roots
 
         red = server.client("s3", *server.create_account("red")[1])
-        assert (list_names(guest), list_names(red)) == (roots, reds)
-        red.put_object(Bucket="a-1", Key="key", Body=b"data")
+        for name in ("a-0", "a-00"):
+            red.create_bucket(Bucket=name)
+        assert (list_names(guest), list_names(red)) == (reds + roots, ["a-0", "a-00"])
         # The other account's buckets neither use up a page nor appear in its token.
         page = guest.list_buckets(MaxBuckets=1)
-        assert [bucket["Name"] for bucket in page["Buckets"]] == ["b-1"]
-        assert codec.parse_continuation_token(page["ContinuationToken"]) == "b-1"
+        assert [bucket["Name"] for bucket in page["Buckets"]] == ["a-1"]
+        assert codec.parse_continuation_token(page["ContinuationToken"]) == "a-1"

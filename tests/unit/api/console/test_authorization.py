@@ -162,7 +162,10 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "remote_owners",
             },
         ),
-        (interfaces.AccountsAndMasterKeys, {"account_records", "master_keys"}),
+        (
+            interfaces.AccountsAndMasterKeys,
+            {"account_records", "iter_accounts_after", "master_keys"},
+        ),
         (
             interfaces.AccountAndKeyAdmin,
             {"create_account", "delete_account", "create_master_key", "rotate_master_key"}

@@ -143,7 +143,9 @@ def test_sessions_survive_secret_rotation_while_the_previous_secret_is_set() -> 
 def test_nothing_is_stored_that_a_node_could_not_read() -> None:
     async def scenario(world: IdentityCluster) -> None:
         world.old = [world.names[2]]
-        await world.new_key("ann")  # the older format can store this
+        await change(world.identity(), ops.add_group, "staff", now_s=1.0, deadline=world.by(5))
+        with pytest.raises(NodesTooOld):  # in the older format, a user would own by plain name
+            await world.new_key("ann")
         with pytest.raises(NodesTooOld, match="node3:9002"):
             await world.identity().directory_writer.create_account("research", deadline=world.by(5))
         world.old = []

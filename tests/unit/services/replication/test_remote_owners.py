@@ -41,10 +41,15 @@ class SharedCluster(ReplicatingCluster):
 
     async def __aenter__(self):
         await super().__aenter__()
+        self.owners = {}  # owner names by account
         for name in ("acme", "zenith"):
-            await self.on(1, lambda _, d, name=name: self.accounts.create_account(name, deadline=d))
+            await self.create_account(name)
         await bucket(self, "there")
         return self
+
+    async def create_account(self, name):
+        made = await self.on(1, lambda _, d: self.accounts.create_account(name, deadline=d))
+        self.owners[name] = made.name
 
     @property
     def accounts(self):
@@ -52,6 +57,7 @@ class SharedCluster(ReplicatingCluster):
 
     async def add_stored_rule(self, name, owner, text=TO_COPY % "there", setting=REPLICATION):
         settings = {"versioning": "Enabled", setting: text}
+        owner = self.owners.get(owner, owner)
         await self.on(1, lambda o, d: o.create_bucket(name, owner, settings=settings, deadline=d))
 
     async def remove_rule(self, name):
@@ -61,6 +67,7 @@ class SharedCluster(ReplicatingCluster):
 
     async def claim(self, owner, *destinations, at=2):
         """Returns whether PutBucketReplication would succeed."""
+        owner = self.owners.get(owner, owner)
         try:
             await self.on(
                 at, lambda o, d: o.remote_owners.claim_destinations(owner, destinations, deadline=d)
@@ -227,6 +234,16 @@ async def test_a_removed_accounts_rule_does_not_gain_the_default_accounts_destin
     await world.on(1, lambda _, d: world.accounts.delete_account("acme", deadline=d))
     await asyncio.sleep(MAX_EVENTS_BACKOFF_S)
     assert await world.list_copies() == ["owner"]
+
+
+@simulated
+async def test_a_namesake_gets_a_removed_accounts_remote_bucket_only_from_the_operator(world):
+    assert await world.claim("acme", "default/there")
+    await world.on(1, lambda _, d: world.accounts.delete_account("acme", deadline=d))
+    await world.create_account("acme")
+    assert not await world.claim("acme", "default/there")
+    await world.restart_with(remote_bucket_owners=parse_owners("default/there=acme"))
+    assert await world.claim("acme", "default/there")
 
 
 @simulated
