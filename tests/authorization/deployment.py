@@ -21,10 +21,10 @@ class Deployment:
         self.server = server
         self.credentials = {}  # by caller
         self._mfa_devices = {}  # by user
+        self._account_ids = {}  # by name, on the first node
         self.create_accounts()
 
     def create_accounts(self):
-        """An account's id depends only on its name, so it is the same on every node."""
         server = self.server
         self.owners = dict([(DEFAULT_ACCOUNT, ROOT), *map(self._create_account, ("east", "west"))])
         # An administrator of a further account opens each role's first sessions, so that every role has callers.
@@ -36,7 +36,10 @@ class Deployment:
 
     def _create_account(self, name):
         made = self.server.admin("/accounts", json.dumps({"name": name}).encode())
-        return made["account_id"], Credentials(made["access_key"], made["secret_key"])
+        first = self._account_ids.setdefault(name, made["account_id"])
+        if first != made["account_id"]:
+            self.server.account_ids[first] = made["account_id"]
+        return first, Credentials(made["access_key"], made["secret_key"])
 
     def iam(self, account, action, **parameters):
         return self.server.query(self.owners[account], "iam", action, **parameters).checked()

@@ -69,6 +69,8 @@ class Server:
         self._settings = settings
         self.folder, self.port = folder, free_port(2)
         self._running = ExitStack()
+        # By the id that the model has. Accounts that were created again on another node have new ones.
+        self.account_ids = {}
 
     def start(self):
         environ = {
@@ -96,14 +98,14 @@ class Server:
 
     def s3(self, credentials, method, target, body=b"", headers=None):
         signer = credentials and S3SigV4Auth(credentials, "s3", "us-east-1")
-        return _send(self._s3, signer, method, target, body, headers)
+        return self._send(self._s3, signer, method, target, body, headers)
 
     def query(self, credentials, service, action, **parameters):
         """Calls IAM or STS. Parameters that are None are left out."""
         given = {name: value for name, value in parameters.items() if value is not None}
         body = urlencode({"Action": action, "Version": API_VERSIONS[service], **given}).encode()
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
-        return _send(
+        return self._send(
             self._s3, SigV4Auth(credentials, service, "us-east-1"), "POST", "/", body, headers
         )
 
@@ -116,15 +118,27 @@ class Server:
             body = json.dumps(body).encode()
         signer = S3SigV4Auth(credentials, "s3", "us-east-1")
         headers = {"Content-Type": "application/json"}
-        return _send(self._console, signer, method, f"/admin/v1{path}", body, headers)
+        return self._send(self._console, signer, method, f"/admin/v1{path}", body, headers)
 
     def minio_admin(self, credentials, method, path, body=b""):
         """Sends a request as `mc admin` does, which encrypts JSON bodies."""
         if isinstance(body, dict):
-            body = encrypt_body(credentials.secret_key, CIPHER_HEADER, json.dumps(body).encode())
-        return _send(
+            text = self._with_real_ids(json.dumps(body))
+            body = encrypt_body(credentials.secret_key, CIPHER_HEADER, text.encode())
+        return self._send(
             self._s3, S3SigV4Auth(credentials, "s3", ""), method, f"/minio/admin/v3/{path}", body
         )
+
+    def _with_real_ids(self, text):
+        for old, new in self.account_ids.items():
+            text = text.replace(old, new)
+        return text
+
+    def _send(self, connection, signer, method, target, body, headers=None):
+        if self.account_ids:
+            body = self._with_real_ids(body.decode("latin-1")).encode("latin-1")
+            headers = {name: self._with_real_ids(text) for name, text in (headers or {}).items()}
+        return _send(connection, signer, method, target, body, headers)
 
     def command(self, *words):
         """Runs `holdfast WORDS` as root, and returns its output."""

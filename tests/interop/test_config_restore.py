@@ -250,6 +250,47 @@ def test_each_account_exports_only_its_own_buckets(source, tmp_path):
         assert buckets.keys() & {"ours", "theirs"} == {"ours"}
 
 
+def test_policies_follow_accounts_that_have_other_ids_in_the_new_store(source, target):
+    def as_owner(node, account, *words):
+        keys = {
+            "HOLDFAST_ROOT_USER": account["access_key"],
+            "HOLDFAST_ROOT_PASSWORD": account["secret_key"],
+        }
+        done = run_cli(keys | {"HOLDFAST_ENDPOINT": node.url}, "config", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def naming(account, bucket):
+        principal = {
+            "AWS": f"arn:aws:iam::{account['account_id']}:root",
+            "CanonicalUser": account["id"],
+        }
+        return policy(statement("Allow", bucket, Principal=principal))
+
+    old = json.loads(source.command("account", "create", "west", "--json"))
+    shared = f"logs-{old['account_id']}"  # the id in a name must stay
+    apply(source, {"buckets": {shared: {"policy": naming(old, shared)}}})
+    exported = tomllib.loads(
+        as_owner(source, {"access_key": USER, "secret_key": PASSWORD}, "export")
+    )
+    tables = {"accounts": exported["accounts"], "buckets": {shared: exported["buckets"][shared]}}
+    assert "west" in apply(target, tables, code=2)
+    new = json.loads(target.command("account", "create", "west", "--json"))
+    apply(target, tables)
+    assert json.loads(target.s3.get_bucket_policy(Bucket=shared)["Policy"]) == naming(new, shared)
+
+    def denying(account):
+        condition = {"StringEquals": {"aws:PrincipalAccount": account["account_id"]}}
+        return {"guard": policy(statement("Deny", Condition=condition))}
+
+    file = source.servers.dir / "west.toml"
+    file.write_text(tomli_w.dumps({"policies": denying(old)}))
+    as_owner(source, old, "apply", str(file))
+    file.write_text(as_owner(source, old, "export"))
+    as_owner(target, new, "apply", str(file))
+    assert tomllib.loads(as_owner(target, new, "export"))["policies"] == denying(new)
+
+
 def test_more_users_than_fit_into_one_request_or_page(target):
     names = [f"many-{number}" for number in range(ADMIN_PAGE + 1)]
     apply(target, {"users": {name: writer(name)[name] for name in names}})

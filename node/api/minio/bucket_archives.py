@@ -18,6 +18,7 @@ from node.base.errors import HoldfastError, NoSuchBucket
 from node.base.model.archives import pack_archive
 from node.base.model.setting_kinds import POLICY, SettingKind
 from node.services.buckets.quota import get_quota
+from node.services.identity import portable_accounts
 
 
 async def export_archive(call: MinioAdminRequest) -> bytes:
@@ -69,15 +70,22 @@ async def _read_bucket_files(call: MinioAdminRequest, bucket: str) -> dict[str, 
     )
     size = get_quota(info.settings).size_bytes
     quota = {"quota": size, "size": size, **({"quotatype": "hard"} if size else {})}
-    files, marker = {QUOTA_FILE: json.dumps(quota)}, {}
+    files, marker = {QUOTA_FILE: json.dumps(quota)}, dict[str, object]()
     for name, setting, _ in SETTING_FILES if info.settings else ():
         document = await _read_setting(call, bucket, setting)
         if document and setting is POLICY:
             files[name] = strip_dialect_marker(document)
             marker[AWS_POLICY] = files[name] == document
+            if accounts := await _name_accounts(call, document):
+                marker[portable_accounts.MARKER_FIELD] = accounts
         elif document:
             files[name] = document
     return {**files, HOLDFAST_MARKER: json.dumps(marker)}
+
+
+async def _name_accounts(call: MinioAdminRequest, policy: str) -> dict[str, str]:
+    directory = await call.services.s3.services.identity.get_directory(deadline=call.deadline)
+    return portable_accounts.name_accounts(directory, policy)  # only the default account may export
 
 
 async def _read_setting(call: MinioAdminRequest, bucket: str, setting: SettingKind) -> str:

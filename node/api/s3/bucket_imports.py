@@ -29,18 +29,19 @@ from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.setting_kinds import SettingKind
 from node.services.buckets.quota import get_quota, set_quota
+from node.services.identity import portable_accounts
 from node.services.identity.callers import Caller
 from node.services.identity.steps import iter_in_steps
 from node.services.objects.store import ObjectStore
 
-_VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
+_VERSIONING, _LOCK, _POLICY = "versioning.xml", "object-lock.xml", "policy.json"
 # The file, its setting and its title, in the order in which they depend on each other.
 SETTING_FILES = (
     (_VERSIONING, kinds.VERSIONING, "versions"),
     (_LOCK, kinds.OBJECT_LOCK, "object lock"),
     ("public-access-block.xml", kinds.PUBLIC_ACCESS_BLOCK, "public access block"),
     ("request-payment.xml", kinds.PAYMENT, "Requester Pays"),  # it refuses anonymous requests
-    ("policy.json", kinds.POLICY, "policy"),
+    (_POLICY, kinds.POLICY, "policy"),
     ("lifecycle.xml", kinds.LIFECYCLE, "lifecycle rules"),
     ("tagging.xml", kinds.TAGS, "tags"),
     ("bucket-encryption.xml", kinds.ENCRYPTION, "encryption"),
@@ -242,7 +243,17 @@ class BucketImporter:
         async for bucket, files in iter_in_steps(buckets.items()):
             await self._ensure_bucket(bucket)
             kept = self._without_object_lock_files(bucket, files) if bucket in ambiguous else files
-            await self._stage_setting_files(bucket, kept)
+            await self._stage_setting_files(bucket, await self._with_own_account_ids(kept))
+
+    async def _with_own_account_ids(self, files: Mapping[str, str]) -> Mapping[str, str]:
+        if HOLDFAST_MARKER not in files or _POLICY not in files:
+            return files
+        directory = await self._draft.client.services.identity.get_directory(
+            deadline=self._deadline
+        )
+        own = directory.directories_by_account[self._caller.principal.account]
+        new_ids = portable_accounts.map_archived_ids(own, files[HOLDFAST_MARKER])
+        return {**files, _POLICY: portable_accounts.replace_ids(files[_POLICY], new_ids)}
 
     async def _ensure_bucket(self, bucket: str) -> None:
         try:

@@ -22,6 +22,7 @@ from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.archive_import import DryRun
 from node.cli.arguments import duration_option
 from node.cli.client import RequestFailed, probe_http_status
+from node.cli.declare.account_ids import translate_account_ids
 from node.cli.declare.bucket_settings import BucketClient, Table, produce_same_xml
 from node.cli.declare.config_file import DeclaredQuota, DesiredState, read_config_file
 from node.cli.declare.identities import (
@@ -103,11 +104,7 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
     """Returns the requests in a safe order. New keys come last, when everything that restricts them is in place."""
     kinds = [kind for kind in KINDS if getattr(wanted.identities, kind)]
     current = fetch_identities(api, kinds or (["policies"] if wanted.account else []))
-    if wanted.account not in ("", current.account):
-        raise ConfigError(
-            f"{file}: its policies name the account {wanted.account}, so they would not restrict "
-            f"the users of this one: replace that number with {current.account} in the whole file"
-        )
+    translate_account_ids(api, wanted, current.account, file)
     declared = keep_disabled(wanted, current.declarations)
     identities = plan_identity_changes(api, declared, current.declarations, file)
     client = BucketClient(api.config)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Iterator
 from datetime import datetime
 from typing import Annotated
 
@@ -17,10 +16,11 @@ from node.base.config.file_modes import make_private
 from node.cli import responses
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
+from node.cli.declare.account_ids import iter_documents, name_accounts
 from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table
 from node.cli.declare.identities import CurrentIdentities, fetch_identities, require_readable
 from node.cli.terminal_output import print_document, print_line
-from node.services.identity.declarations import KINDS, Declarations
+from node.services.identity.declarations import KINDS
 from node.services.identity.portable_policies import (
     describe_restricted_id,
     drop_deleted_principals,
@@ -39,20 +39,21 @@ def export_config(
     """Print users, policies and buckets as a file to apply. `holdfast config apply` reads it."""
     identities, account, _ = _fetch_complete_identities(api, with_keys)
     buckets = _export_buckets(api, account)
-    names_account = False
-    for where, document in _iter_policies(identities, buckets):
+    documents = []
+    for where, document in iter_documents(identities, buckets):
         if identifier := find_restricted_id(document):
             raise RequestFailed(
                 f"nothing was exported: {describe_restricted_id(where, identifier)}"
             )
-        names_account |= account in str(document)
+        documents.append(document)
     policies = identities.policies.items()
     users = msgspec.to_builtins(identities.users, builtin_types=(datetime,))
     for user in users.values():
         for each in (user, *user.get("keys", ())):
             each.setdefault("enabled", True)  # without it, applying the file would not enable them
     tables = {
-        "account": account if names_account else "",
+        "account": account if account in str(documents) else "",
+        "accounts": name_accounts(api, documents),
         "policies": {name: each.document for name, each in policies},
         "policy_paths": {name: each.path for name, each in policies if each.path != "/"},
         "groups": msgspec.to_builtins(identities.groups),
@@ -105,18 +106,3 @@ def _export_bucket(client: BucketClient, name: str, row: responses.Bucket | None
         raise RequestFailed(f"nothing was exported: the policy of {name}: {error}") from None
     limits = {"quota": row.quota_bytes, "max_objects": row.quota_objects} if row else {}
     return {name: value for name, value in {**limits, **found}.items() if value}
-
-
-def _iter_policies(
-    identities: Declarations, buckets: dict[str, Table]
-) -> Iterator[tuple[str, Table]]:
-    for name, policy in identities.policies.items():
-        yield f"the policy {name}", policy.document or {}
-    for name, holder in (*identities.groups.items(), *identities.users.items()):
-        for title, document in (holder.inline_policies or {}).items():
-            yield f"the inline policy {title} of {name}", document
-    for user in identities.users.values():
-        for key in user.keys or ():
-            yield f"the policy of the access key {key.id}", key.policy or {}
-    for name, bucket in buckets.items():
-        yield f"the policy of the bucket {name}", bucket.get("policy", {})

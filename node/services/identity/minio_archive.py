@@ -37,6 +37,7 @@ from iam.model import (
 from iam.row_map import Steps
 from iam.session import LDAP
 from node.base.model.archives import InvalidArchive, unpack_archive
+from node.services.identity import portable_accounts
 from node.services.identity.portable_policies import describe_restricted_id, find_restricted_id
 
 FOLDER = "iam-assets"
@@ -81,8 +82,11 @@ class _ArchivedAccessKey(msgspec.Struct, rename="camel"):
     claims: dict[str, Any] | None = None
 
 
-def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
-    """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive."""
+def read_archive(raw: bytes, into: Directory | None = None) -> tuple[IamExport, tuple[str, ...]]:
+    """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive.
+
+    The policies name accounts by the ids that they have for the importing account, `into`.
+    """
     files: dict[str, str] = {}
     problems = []
     for path, text in unpack_archive(raw).items():
@@ -101,6 +105,10 @@ def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
             "`mc admin cluster iam export`"
         )
     problems += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
+    if into is not None and _HOLDFAST_MARKER in files:
+        new_ids = portable_accounts.map_archived_ids(into, files[_HOLDFAST_MARKER])
+        for name in files.keys() & {_POLICIES, _KEYS}:
+            files[name] = portable_accounts.replace_ids(files[name], new_ids)
     users = _decode_file(files, _USERS, _ArchivedUser)
     of_users, of_groups = (
         _decode_file(files, _OF_USERS, _AttachedPolicies),
@@ -240,6 +248,12 @@ def write_archive(directory: Directory) -> Steps[bytes]:
             described = {"version": 1, "status": "enabled", "members": group.members}
             files[_GROUPS][group.name] = json.dumps(described)
         yield
+    accounts: dict[str, str] = {}
+    for text in (*policies.values(), *files[_KEYS].values()):
+        accounts |= portable_accounts.name_accounts(directory, text)
+        yield
+    if accounts:
+        files[_HOLDFAST_MARKER][portable_accounts.MARKER_FIELD] = json.dumps(accounts)
     return (yield from _pack_json_objects(files))
 
 
