@@ -164,7 +164,8 @@ def describe_replaced(own: RowMap, new: RowMap, changes: RowChanges) -> Steps[li
             user, _, group = name.partition(SEPARATOR)
             names.append(f"user {user} in group {group}{where}")
         elif table != Index.HEADER:
-            names.append(f"{_NOUNS[table]} {name}{where}")
+            shown = account_display_name(name) if table == layout.ACCOUNTS.table else name
+            names.append(f"{_NOUNS[table]} {shown}{where}")
         elif header.alias and header.alias != (read_header(new, account) or Header()).alias:
             names.append(f"alias {header.alias}{where}")
     return sorted(names)

@@ -137,3 +137,30 @@ def test_a_group_passes_on_neither_members_nor_policies(server):
     iam(server, "CreateGroup", **group)
     iam(server, "AddUserToGroup", **group, UserName="member")
     assert not can_list(server, member)
+
+
+def test_archives_name_the_accounts_of_the_store_that_imports_them(server):
+    def deny(account, **more):
+        condition = {"StringEquals": {"aws:PrincipalAccount": account["account_id"]}}
+        return format_policy(
+            "s3:GetObject", "guarded/*", Effect="Deny", Condition=condition, **more
+        )
+
+    with run_server() as source:
+        old, _ = create_account(source, "north")
+        iam(source, "CreatePolicy", PolicyName="guard", PolicyDocument=deny(old))
+        source.s3(ROOT, "PUT", "/guarded").checked()
+        source.s3(ROOT, "PUT", "/guarded?policy", deny(old, Principal="*").encode()).checked()
+        identities = source.minio_admin(ROOT, "GET", "export-iam").checked().body
+        buckets = server.folder / "buckets.zip"
+        buckets.write_bytes(
+            source.minio_admin(ROOT, "GET", "export-bucket-metadata").checked().body
+        )
+    assert server.minio_admin(ROOT, "PUT", "import-iam-v2", identities).status == 400
+
+    new, _ = create_account(server, "north")
+    server.minio_admin(ROOT, "PUT", "import-iam-v2", identities).checked()
+    server.command("bucket", "import", buckets)
+    stored = iam(server, "GetPolicyVersion", PolicyArn=f"{ARN}:policy/guard", VersionId="v1")
+    for response in (stored, server.s3(ROOT, "GET", "/guarded?policy")):
+        assert new["account_id"].encode() in response.body
