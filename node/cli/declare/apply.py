@@ -33,7 +33,7 @@ from node.cli.declare.identities import (
     require_same_secrets,
 )
 from node.cli.terminal_output import print_line
-from node.services.identity.declarations import KINDS
+from node.services.identity.declarations import KINDS, list_granted_buckets
 from node.services.identity.portable_policies import drop_deleted_principals
 
 _POLL_S = 0.5
@@ -113,6 +113,8 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
     rows = api.fetch_all(responses.Bucket, "buckets") if has_quotas else []
     quotas = {each.name: (each.quota_bytes, each.quota_objects) for each in rows}
     restrictions, settings = list[PlannedChange](), list[PlannedChange]()
+    # A bucket key is bound to the bucket that exists when its policy is stored.
+    granted, first_buckets = list_granted_buckets(declared), list[PlannedChange]()
     for name, bucket in wanted.buckets.items():
         new = bucket.settings
         old = {each: client.get_setting(name, each) if name in names else {} for each in new}
@@ -120,7 +122,7 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
         is_staged = identities.updates or (old.get("policy") and changed & _POLICY_LIMITS)
         if name not in names:
             create = PlannedChange((f"create bucket {name}",), partial(client.create_bucket, name))
-            restrictions.append(create)
+            (first_buckets if name in granted else restrictions).append(create)
         if is_staged:
             both = _intersect_access(name, old, {each: new[each] for each in changed})
             restrictions += _plan_settings(client, name, old, both, "restrict")
@@ -130,6 +132,7 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
         settings += _plan_settings(client, name, first, new, "complete")
         settings += _plan_quota(api, name, bucket.limits, quotas.get(name, (0, 0)))
     return [
+        *first_buckets,
         *identities.creations,
         *restrictions,
         *identities.updates,
