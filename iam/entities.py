@@ -144,7 +144,10 @@ Holder = User | Group | Role
 def derive_unique_id(prefix: str, account: str, name: str, created_s: float) -> str:
     """Returns an id that differs from that of any later entity with the same name."""
     seed = f"{prefix} {account} {name} {created_s!r}".encode()
-    return prefix + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:_SUFFIX_CHARACTERS]
+    return (
+        prefix
+        + base64.b32encode(hashlib.sha256(seed).digest()).decode("ascii")[:_SUFFIX_CHARACTERS]
+    )
 
 
 def principal_id(account: str, holder: Holder) -> str:

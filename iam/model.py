@@ -96,7 +96,8 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """All identities of one account. The default account's directory also contains the other accounts.
 
     ``version`` increases by one with each change. ``owner`` is the account's owner name, and is empty in the
-    default account, whose users are owners themselves. Each change builds all fields again, unless this is a `DirectoryView`.
+    default account, whose users are owners themselves. Each change builds all fields again, unless this is a
+    `DirectoryView`.
     """
 
     version: int = 0
