@@ -12,6 +12,7 @@ from urllib.parse import quote, urlsplit
 from fastapi import APIRouter, Request
 from pydantic import BaseModel, ConfigDict, Field
 
+from iam.delegation import get_expiry
 from iam.sigv4 import presign
 from node.api.admin.access_control import AccessControl
 from node.api.admin.services import RouteServices, get_request_deadline
@@ -120,6 +121,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
             )
             access_key, secret = session.access_key_id, session.secret
         now_s = services.clock.now()
+        valid_s = max(1, int(min(wanted.expires_s, get_expiry(caller.principal) - now_s)))
         path = presign(
             wanted.method,
             s3.netloc,
@@ -129,9 +131,7 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
             secret,
             services.settings.region,
             now_s,
-            wanted.expires_s,
+            valid_s,
             session_token=token,
         )
-        return PresignedUrl(
-            url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + wanted.expires_s
-        )
+        return PresignedUrl(url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + valid_s)

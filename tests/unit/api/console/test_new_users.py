@@ -73,6 +73,16 @@ async def test_a_condition_limits_the_policies_of_a_new_user(console: Console) -
         assert answer.status_code == status
 
 
+async def test_a_link_ends_with_the_key_that_signed_it(console: Console) -> None:
+    expires_s = console.clock.now() + 600
+    wanted = {"name": "eve", "policies": ["readwrite"], "key": {"expires_s": expires_s}}
+    key = (await console.signed("POST", USERS, wanted)).json()["key"]
+    client = await console.logged_in(key["access_key"], key["secret_key"])
+    (await client.post("/api/buckets", json={"name": "inbox"})).raise_for_status()
+    link = await client.post("/api/buckets/inbox/links", json={"key": "a", "method": "PUT"})
+    assert expires_s - 2 < link.json()["expires_s"] <= expires_s
+
+
 def test_a_key_and_its_session_stop_working_at_the_expiry() -> None:
     async def scenario() -> None:
         console = Console()
