@@ -16,6 +16,7 @@ from typing import Any
 from fastapi import Request, Response, params
 
 from iam.actions import ROOT_ACTIONS
+from iam.delegation import explain_denial
 from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
@@ -318,6 +319,7 @@ class AccessControl:
             if not self.is_allowed(request, requester, full):
                 is_for_root = full.lower() in ROOT_ACTIONS
                 reason = "only root can do this" if is_for_root else f"{full} is not allowed"
+                reason += explain_denial(requester.caller.principal, full)
                 raise AuthError("AccessDenied", f"Access Denied: {reason}")
             self._audit_action(request, requester, full)
             if needs_primary(request.method, request.scope["path"]):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from iam.delegation import explain_denial
 from iam.errors import AuthError
 from iam.evaluate import Decision
 from node.api.s3.authorization.replication_role import ROLE, encode_role_id_setting
@@ -53,17 +54,18 @@ async def authorize_pass_role(request: Request, arn: str) -> str:
     Returns "" if the role does not exist. Everything is then replicated, so the caller must be allowed to create
     roles.
     """
-    identity = request.services.identity
+    identity, caller = request.services.identity, request.caller
+    assert caller is not None
     context = {**request.context, "iam:PassedToService": _S3}
 
     def may(action: str) -> bool:
-        assert request.caller is not None
-        return identity.evaluate_policies(request.caller, action, arn, context) is Decision.ALLOW
+        return identity.evaluate_policies(caller, action, arn, context) is Decision.ALLOW
 
     if not may("iam:PassRole"):
         raise AuthError(
             "AccessDenied",
-            f"You are not authorized to perform: iam:PassRole on resource: {arn[:2048]}",
+            f"You are not authorized to perform: iam:PassRole on resource: {arn[:2048]}"
+            f"{explain_denial(caller.principal, 'iam:PassRole')}",
         )
     role = await identity.service_roles.find_role_id(arn, deadline=request.deadline)
     if not role and not all(map(may, _MAKING)):
