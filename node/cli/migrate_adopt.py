@@ -48,11 +48,11 @@ def adopt_node(
     listed = ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts.items())
     print_line(f"identities copied: {listed}")
     # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
-    names = [bucket.name for bucket in old.fetch_all(responses.Bucket, "buckets")]
+    created = {each.name: each.created_s for each in old.fetch_all(responses.Bucket, "buckets")}
     if "acl" not in split_accept_loss_options(accept_loss):
-        _refuse_object_acls(BucketClient(old.config), names)
-    pairs = [(name, "") for name in names]
-    start_buckets(api, source, pairs, accept_loss, paused=True, keep_owner=True)
+        _refuse_object_acls(BucketClient(old.config), list(created))
+    pairs = [(name, "") for name in created]
+    start_buckets(api, source, pairs, accept_loss, paused=True, adopted=created)
 
 
 def _refuse_object_acls(source: BucketClient, buckets: list[str]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Annotated
 
@@ -109,11 +109,14 @@ def start_buckets(
     *,
     accept: bool = False,
     paused: bool = False,
-    keep_owner: bool = False,
+    adopted: Mapping[str, float] | None = None,
     objects_only: bool = False,
 ) -> None:
-    """Starts a migration of each bucket, or of none if a check fails. A pair is its name there and here ("": same)."""
-    mode = {"keep_owner": keep_owner, "objects_only": objects_only}
+    """Starts a migration of each bucket, or of none if a check fails. A pair is its name there and here ("": same).
+
+    `adopted` has the creation times of buckets that keep their identity and owner.
+    """
+    mode = {"keep_owner": adopted is not None, "objects_only": objects_only}
     sent = [_fetch_plan(api, source, name, into, **mode) for name, into in pairs]
     plans = decode_response(list[responses.MigrationPlan], sent)
     _print_plans(plans)
@@ -128,7 +131,9 @@ def start_buckets(
         options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
         raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
     for name, into in pairs:
-        body = {"target": source, "bucket": name, "into": into, **mode}
+        body: dict[str, object] = {"target": source, "bucket": name, "into": into, **mode}
+        if adopted is not None:
+            body["created_s"] = adopted[name]
         consent = {"accept": accept, "accept_losses": accepted}
         begun = api.fetch(
             responses.Migration, "POST", "/migrations", body | consent | {"paused": paused}

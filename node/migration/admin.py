@@ -70,6 +70,7 @@ class _MigrationPlan:
     drafted: PlannedSettings
     of_minio: bool
     owner: str = ""  # of the bucket here
+    created_s: float | None = None  # set if it is the source's bucket that moves here
 
 
 class MigrationAdmin:
@@ -154,7 +155,8 @@ class MigrationAdmin:
         source = await self._open_source(options.target, options.bucket)
         plan = await self._inspect_source(scope, caller, source, names, deadline)
         await _check_source_access(source)
-        return replace(plan, owner=owner)
+        created_s = options.created_s if options.keep_owner else None
+        return replace(plan, owner=owner, created_s=created_s)
 
     async def _choose_owner(
         self, caller: Caller, options: models.NewMigration, deadline: float
@@ -231,7 +233,7 @@ class MigrationAdmin:
         settings = plan.drafted.settings | {MIGRATION: job.source_path}
         try:
             await self._objects.create_bucket(
-                into, plan.owner, settings=settings, deadline=deadline
+                into, plan.owner, settings=settings, created_s=plan.created_s, deadline=deadline
             )
         except BucketAlreadyExists:
             try:

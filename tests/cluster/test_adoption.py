@@ -55,6 +55,8 @@ def test_documented_steps_lose_nothing() -> None:
         root.put_bucket_versioning(Bucket=VERSIONED, VersioningConfiguration={"Status": "Enabled"})
         for key in ("slow", "late"):
             app.put_object(Bucket=PLAIN, Key=key, Body=b"before")
+        key = json.loads(old.command("key", "create", "--bucket", PLAIN, "--json"))
+        with_bucket_key = new.client("s3", (key["access_key"], key["secret_key"]))
         identities = data.describe_identities(old.iam)
         archive = data.describe_bucket(app, "archive")
 
@@ -86,6 +88,7 @@ def test_documented_steps_lose_nothing() -> None:
 
         def check_last_writes() -> None:
             assert read_or_none(moved, PLAIN, "slow") == b"during"
+            assert read_or_none(with_bucket_key, PLAIN, "slow") == b"during"
             assert read_or_none(moved, PLAIN, "late") is None
             assert read_or_none(moved, PLAIN, "spanning") == b"".join(PARTS)
             assert read_or_none(old_session, "archive", "doc") == b"two"

@@ -117,8 +117,15 @@ class BucketRegistry:
         return BucketPage(tuple(found[name] for name in sorted(found)), next_after)
 
     async def create(
-        self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float
+        self,
+        name: str,
+        owner: str,
+        settings: Mapping[str, str],
+        *,
+        created_s: float | None = None,
+        deadline: float,
     ) -> BucketInfo:
+        """A bucket that moves here from another store keeps its `created_s`, and with it its keys and links."""
         check_dns_labels(name)
         share = self.get_share(owner)
         if not await self._limit.admit_bucket(owner, share, deadline=deadline):
@@ -129,7 +136,8 @@ class BucketRegistry:
                 "TooManyBuckets",
                 f"The {reached} limit of {limits.MAX_BUCKETS:,} buckets.",
             )
-        created_s = self._date_new_bucket(name, owner, self._clock.now())
+        if created_s is None:
+            created_s = self._date_new_bucket(name, owner, self._clock.now())
         stored = StoredBucket(name, created_s, owner, self._region, settings=dict(settings))
         try:
             document = await self._write_bucket(stored, None, deadline)

@@ -16,8 +16,9 @@ class NewMigration(ApiModel):
 
     `accept_losses` names the settings that may be lost. `accept` covers every loss except versioning, object lock
     and encryption. `paused` copies nothing until the migration is resumed. `keep_owner`, which only root may set,
-    gives the bucket to its owner at a Holdfast source. `objects_only`, also for root, fills an existing bucket and
-    keeps its owner and settings.
+    gives the bucket to its owner at a Holdfast source. With it, `created_s` is the bucket's creation time there, by
+    which its keys and links know it. `objects_only`, also for root, fills an existing bucket and keeps its owner and
+    settings.
     """
 
     target: str
@@ -27,6 +28,7 @@ class NewMigration(ApiModel):
     accept_losses: tuple[str, ...] = ()
     paused: bool = False
     keep_owner: bool = False
+    created_s: float | None = Field(default=None, ge=0, le=253_402_300_799)  # until the year 9999
     objects_only: bool = False
 
 

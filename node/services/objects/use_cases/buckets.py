@@ -43,10 +43,18 @@ class BucketOperations(StoreOperations):
         return await self.buckets.get(bucket, fresh=True, deadline=deadline)
 
     async def create_bucket(
-        self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
+        self,
+        bucket: str,
+        owner: str,
+        *,
+        settings: Mapping[str, str] = NO_SETTINGS,
+        created_s: float | None = None,
+        deadline: float,
     ) -> BucketInfo:
         await self._abort_orphaned_uploads(bucket, deadline)
-        return await self.buckets.create(bucket, owner, settings, deadline=deadline)
+        return await self.buckets.create(
+            bucket, owner, settings, created_s=created_s, deadline=deadline
+        )
 
     async def _abort_orphaned_uploads(self, bucket: str, deadline: float) -> None:
         """Finishes what an interrupted `delete_bucket` has left, so that a new bucket does not get those uploads."""
