@@ -399,6 +399,7 @@ class DeclarationPage(Struct, frozen=True, kw_only=True):
     version: int
     entities: dict[str, dict[str, object]]
     next_after: str
+    store: str = ""
 
 
 class DeletedKey(Struct, frozen=True, kw_only=True):

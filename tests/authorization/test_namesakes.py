@@ -1,6 +1,7 @@
 """Rights end with their subject: the namesake of a deleted account, user, group or policy inherits none."""
 
 import json
+from functools import partial
 
 import pytest
 from botocore.credentials import Credentials
@@ -164,3 +165,29 @@ def test_archives_name_the_accounts_of_the_store_that_imports_them(server):
     stored = iam(server, "GetPolicyVersion", PolicyArn=f"{ARN}:policy/guard", VersionId="v1")
     for response in (stored, server.s3(ROOT, "GET", "/guarded?policy")):
         assert new["account_id"].encode() in response.body
+
+
+def test_an_export_gives_a_namesake_nothing_in_the_store_that_made_it():
+    with run_server() as server:
+        old, _ = create_account(server, "south")
+        condition = {"StringEquals": {"aws:PrincipalAccount": old["account_id"]}}
+        text = partial(format_policy, "s3:GetObject", "lent/*", Condition=condition)
+        iam(server, "CreatePolicy", PolicyName="lend", PolicyDocument=text())
+        server.s3(ROOT, "PUT", "/lent").checked()
+        server.s3(ROOT, "PUT", "/lent?policy", text(Principal="*").encode()).checked()
+        exports = {
+            ("config", "apply"): server.command("config", "export").encode(),
+            ("iam", "import"): server.minio_admin(ROOT, "GET", "export-iam").body,
+            ("bucket", "import"): server.minio_admin(ROOT, "GET", "export-bucket-metadata").body,
+        }
+        server.admin_as(ROOT, "DELETE", "/accounts/south").checked()
+        new, _ = create_account(server, "south")
+        for words, export in exports.items():
+            if words[0] != "iam":
+                server.s3(ROOT, "DELETE", "/lent?policy").checked()
+            if words[0] != "bucket":
+                iam(server, "DeletePolicy", PolicyArn=f"{ARN}:policy/lend")
+            (server.folder / "export").write_bytes(export)
+            server.command(*words, server.folder / "export")
+            stored = server.command("config", "export")
+            assert stored.count(old["account_id"]) == 2 and new["account_id"] not in stored, words

@@ -298,6 +298,12 @@ def test_a_key_survives_every_way_of_copying_the_store(servers):
         copy.command("bucket", "delete", "photos", "--force", "--yes")
         copy.s3.create_bucket(Bucket="photos")
         assert error_of(s3.put_object, Bucket="photos", Key="a") == "AccessDenied"
+        refusal = copy.command("config", "apply", "store.toml", code=1)
+        assert "delete the user first" in refusal
+        assert error_of(s3.list_objects_v2, Bucket="photos") == "AccessDenied"
+        copy.command("user", "delete", key["user"])
+        copy.command("config", "apply", "store.toml")
+        s3.list_objects_v2(Bucket="photos")
         copy.s3.delete_bucket(Bucket="photos")
         for each in (key, ended):
             copy.command("key", "delete", each["access_key"])

@@ -41,6 +41,7 @@ class AuthorizedDirectory:
         self.action = action
         self.now_s = call.now_s
         self.root_key = call.identity.directory_writer.root_key
+        self.store_id = call.identity.store_id
 
     @property
     def directory(self) -> Directory:

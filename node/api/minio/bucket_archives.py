@@ -76,16 +76,19 @@ async def _read_bucket_files(call: MinioAdminRequest, bucket: str) -> dict[str, 
         if document and setting is POLICY:
             files[name] = strip_dialect_marker(document)
             marker[AWS_POLICY] = files[name] == document
-            if accounts := await _name_accounts(call, document):
-                marker[portable_accounts.MARKER_FIELD] = accounts
+            marker |= await _name_accounts(call, document)
         elif document:
             files[name] = document
     return {**files, HOLDFAST_MARKER: json.dumps(marker)}
 
 
-async def _name_accounts(call: MinioAdminRequest, policy: str) -> dict[str, str]:
-    directory = await call.services.s3.services.identity.get_directory(deadline=call.deadline)
-    return portable_accounts.name_accounts(directory, policy)  # only the default account may export
+async def _name_accounts(call: MinioAdminRequest, policy: str) -> dict[str, object]:
+    identity = call.services.s3.services.identity
+    directory = await identity.get_directory(
+        deadline=call.deadline
+    )  # only the default account may export
+    accounts = portable_accounts.name_accounts(directory, policy)
+    return portable_accounts.build_marker_fields(accounts, identity.store_id)
 
 
 async def _read_setting(call: MinioAdminRequest, bucket: str, setting: SettingKind) -> str:

@@ -29,7 +29,7 @@ async def export_archive(call: MinioAdminRequest) -> bytes:
         allowed.require_secrets_allowed(name)
     async for name in iter_in_steps(allowed.directory.custom_policy_index):
         allowed.require_allowed("iam:GetPolicyVersion", PolicyName=name)
-    return await run_in_steps(minio_archive.write_archive(allowed.directory))
+    return await run_in_steps(minio_archive.write_archive(allowed.directory, allowed.store_id))
 
 
 async def import_archive(call: MinioAdminRequest) -> None:

@@ -88,10 +88,16 @@ class DryRunStore(ObjectStore):
         return self.head_bucket(bucket, deadline=deadline)
 
     async def create_bucket(
-        self, bucket: str, owner: str, *, settings: Mapping[str, str] = NO_SETTINGS, deadline: float
+        self,
+        bucket: str,
+        owner: str,
+        *,
+        settings: Mapping[str, str] = NO_SETTINGS,
+        created_s: float | None = None,
+        deadline: float,
     ) -> BucketInfo:
         made = BucketInfo(
-            name=bucket, created_s=0, generation=0, owner=owner, settings={**settings}
+            name=bucket, created_s=created_s or 0, generation=0, owner=owner, settings={**settings}
         )
         self.drafts[bucket] = made
         return made
@@ -248,11 +254,10 @@ class BucketImporter:
     async def _with_own_account_ids(self, files: Mapping[str, str]) -> Mapping[str, str]:
         if HOLDFAST_MARKER not in files or _POLICY not in files:
             return files
-        directory = await self._draft.client.services.identity.get_directory(
-            deadline=self._deadline
-        )
+        identity = self._draft.client.services.identity
+        directory = await identity.get_directory(deadline=self._deadline)
         own = directory.directories_by_account[self._caller.principal.account]
-        new_ids = portable_accounts.map_archived_ids(own, files[HOLDFAST_MARKER])
+        new_ids = portable_accounts.map_archived_ids(own, identity.store_id, files[HOLDFAST_MARKER])
         return {**files, _POLICY: portable_accounts.replace_ids(files[_POLICY], new_ids)}
 
     async def _ensure_bucket(self, bucket: str) -> None:

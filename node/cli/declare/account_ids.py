@@ -53,7 +53,9 @@ def name_accounts(api: AdminApi, documents: list[Table]) -> dict[str, str]:
     return {each: name for name, ids in accounts.items() for each in ids if each in named}
 
 
-def translate_account_ids(api: AdminApi, wanted: DesiredState, own: str, file: Path) -> None:
+def translate_account_ids(
+    api: AdminApi, wanted: DesiredState, own: str, store: str, file: Path
+) -> None:
     """Puts this store's ids into the documents of `wanted`. `own` is the caller's account. Raises ConfigError."""
     new_ids: dict[str, str] = {}
     if wanted.account not in ("", own):
@@ -63,7 +65,7 @@ def translate_account_ids(api: AdminApi, wanted: DesiredState, own: str, file: P
                 f"the users of this one: replace that number with {own} in the whole file"
             )
         new_ids[wanted.account] = own
-    if wanted.accounts:
+    if wanted.accounts and not (store and wanted.store == store):
         try:
             new_ids |= map_ids(wanted.accounts, _fetch_accounts(api).get)
         except MissingAccount as error:

@@ -103,8 +103,10 @@ def _wait_until_writable(endpoint: str, seconds: int) -> None:
 def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[PlannedChange]:
     """Returns the requests in a safe order. New keys come last, when everything that restricts them is in place."""
     kinds = [kind for kind in KINDS if getattr(wanted.identities, kind)]
-    current = fetch_identities(api, kinds or (["policies"] if wanted.account else []))
-    translate_account_ids(api, wanted, current.account, file)
+    current = fetch_identities(
+        api, kinds or (["policies"] if wanted.account or wanted.store else [])
+    )
+    translate_account_ids(api, wanted, current.account, current.store, file)
     declared = keep_disabled(wanted, current.declarations)
     identities = plan_identity_changes(api, declared, current.declarations, file)
     client = BucketClient(api.config)

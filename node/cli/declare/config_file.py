@@ -61,12 +61,13 @@ class DeclaredBucket(msgspec.Struct):
 class DesiredState(msgspec.Struct):
     """`account` is the account that the file was exported from, if its policies name it.
 
-    `accounts` has the names of the other accounts that they name, by id. `without_enabled` has the users and keys
-    that omit that field, as (user, "") and (user, key id).
+    `accounts` has the names of the other accounts that they name, by id, in the store with the id `store`.
+    `without_enabled` has the users and keys that omit that field, as (user, "") and (user, key id).
     """
 
     account: str
     accounts: dict[str, str]
+    store: str
     identities: Declarations
     buckets: dict[str, DeclaredBucket]
     without_enabled: frozenset[tuple[str, str]]
@@ -109,7 +110,9 @@ def _build_table(pairs: list[tuple[str, Any]]) -> Table:
 
 def parse_desired_state(tables: Table) -> DesiredState:
     """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
-    _reject_unknown_keys("the file", tables, (*_SECTIONS, "policy_paths", "account", "accounts"))
+    _reject_unknown_keys(
+        "the file", tables, (*_SECTIONS, "policy_paths", "account", "accounts", "store")
+    )
     given = {name: _require_table_of_tables(name, tables.get(name, {})) for name in _SECTIONS}
     paths = _convert_table_to_struct("policy_paths", tables.get("policy_paths", {}), dict[str, str])
     if unknown := paths.keys() - given["policies"].keys():
@@ -124,6 +127,7 @@ def parse_desired_state(tables: Table) -> DesiredState:
     return DesiredState(
         account=_convert_table_to_struct("account", tables.get("account", ""), str),
         accounts=_convert_table_to_struct("accounts", tables.get("accounts", {}), dict[str, str]),
+        store=_convert_table_to_struct("store", tables.get("store", ""), str),
         identities=Declarations(
             policies={
                 name: DeclaredPolicy(each, paths.get(name))

@@ -37,7 +37,7 @@ def export_config(
     ] = False,
 ) -> None:
     """Print users, policies and buckets as a file to apply. `holdfast config apply` reads it."""
-    identities, account, _ = _fetch_complete_identities(api, with_keys)
+    identities, account, _, store = _fetch_complete_identities(api, with_keys)
     buckets = _export_buckets(api, account)
     documents = []
     for where, document in iter_documents(identities, buckets):
@@ -51,9 +51,11 @@ def export_config(
     for user in users.values():
         for each in (user, *user.get("keys", ())):
             each.setdefault("enabled", True)  # without it, applying the file would not enable them
+    accounts = name_accounts(api, documents)
     tables = {
         "account": account if account in str(documents) else "",
-        "accounts": name_accounts(api, documents),
+        "store": store if accounts else "",
+        "accounts": accounts,
         "policies": {name: each.document for name, each in policies},
         "policy_paths": {name: each.path for name, each in policies if each.path != "/"},
         "groups": msgspec.to_builtins(identities.groups),

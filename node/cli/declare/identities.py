@@ -44,6 +44,7 @@ class CurrentIdentities(NamedTuple):
     declarations: Declarations
     account: str
     is_consistent: bool  # nothing changed between the pages
+    store: str
 
 
 class IdentityPlan(NamedTuple):
@@ -63,17 +64,19 @@ def fetch_identities(
     api: AdminApi, kinds: Iterable[str], *, with_secrets: bool = False
 ) -> CurrentIdentities:
     tables: dict[str, dict[str, Any]] = {}
-    account, versions = "", set()
+    account, store, versions = "", "", set()
     for kind in kinds:
         after = ""
         while after or kind not in tables:
             query = (("kind", kind), ("after", after), ("secrets", str(with_secrets).lower()))
             page = _fetch_page(api, query)
             tables.setdefault(kind, {}).update(page.entities)
-            account, after = page.account, page.next_after
+            account, store, after = page.account, page.store, page.next_after
             versions.add(page.version)
     try:
-        return CurrentIdentities(msgspec.convert(tables, Declarations), account, len(versions) < 2)
+        return CurrentIdentities(
+            msgspec.convert(tables, Declarations), account, len(versions) < 2, store
+        )
     except msgspec.ValidationError as error:
         raise RequestFailed(f"use the command of the node's version: {error}") from None
 

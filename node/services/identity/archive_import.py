@@ -29,6 +29,7 @@ class _DirectoryChanged(Exception):
 class AuthorizedDirectory(Protocol):
     now_s: float
     root_key: str
+    store_id: str
 
     @property
     def directory(self) -> Directory: ...
@@ -54,7 +55,9 @@ async def import_archive(
     `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
     _authorize_unpacking(identities, archive)
-    export, problems = minio_archive.read_archive(archive, identities.directory)
+    export, problems = minio_archive.read_archive(
+        archive, identities.directory, identities.store_id
+    )
 
     def planned(directory: Directory) -> Steps[ImportPlan]:
         return plan_import_with_ldap(directory, export, root, identities.root_key, identities.now_s)
@@ -76,7 +79,7 @@ async def correct_imported_policies(
 ) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
     _authorize_unpacking(identities, archive)
-    export, _ = minio_archive.read_archive(archive, identities.directory)
+    export, _ = minio_archive.read_archive(archive, identities.directory, identities.store_id)
 
     def planned(directory: Directory) -> Steps[ImportPlan]:
         return plan_corrections_in_steps(directory, export, root, identities.now_s)

@@ -82,10 +82,12 @@ class _ArchivedAccessKey(msgspec.Struct, rename="camel"):
     claims: dict[str, Any] | None = None
 
 
-def read_archive(raw: bytes, into: Directory | None = None) -> tuple[IamExport, tuple[str, ...]]:
+def read_archive(
+    raw: bytes, into: Directory | None = None, store: str = ""
+) -> tuple[IamExport, tuple[str, ...]]:
     """Returns the archive's identities and a list of unknown or missing files. Raises InvalidArchive.
 
-    The policies name accounts by the ids that they have for the importing account, `into`.
+    The policies name accounts by the ids that they have for the importing account, `into`, in `store`.
     """
     files: dict[str, str] = {}
     problems = []
@@ -106,7 +108,7 @@ def read_archive(raw: bytes, into: Directory | None = None) -> tuple[IamExport, 
         )
     problems += [f"{name} (missing from the archive)" for name in _FILES[:-1] if name not in files]
     if into is not None and _HOLDFAST_MARKER in files:
-        new_ids = portable_accounts.map_archived_ids(into, files[_HOLDFAST_MARKER])
+        new_ids = portable_accounts.map_archived_ids(into, store, files[_HOLDFAST_MARKER])
         for name in files.keys() & {_POLICIES, _KEYS}:
             files[name] = portable_accounts.replace_ids(files[name], new_ids)
     users = _decode_file(files, _USERS, _ArchivedUser)
@@ -217,7 +219,7 @@ def _parse_expiration(name: str, when: str | list[int] | None) -> float:
     return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
 
 
-def write_archive(directory: Directory) -> Steps[bytes]:
+def write_archive(directory: Directory, store: str = "") -> Steps[bytes]:
     """Returns an archive of all users, groups, access keys and policies.
 
     Raises DirectoryError if the format cannot express a restriction, such as a permissions boundary.
@@ -252,8 +254,8 @@ def write_archive(directory: Directory) -> Steps[bytes]:
     for text in (*policies.values(), *files[_KEYS].values()):
         accounts |= portable_accounts.name_accounts(directory, text)
         yield
-    if accounts:
-        files[_HOLDFAST_MARKER][portable_accounts.MARKER_FIELD] = json.dumps(accounts)
+    for name, value in portable_accounts.build_marker_fields(accounts, store).items():
+        files[_HOLDFAST_MARKER][name] = json.dumps(value)
     return (yield from _pack_json_objects(files))
 
 

@@ -1,7 +1,8 @@
 """Keeps exported policies working in another store, where accounts of the same names have other ids. No I/O.
 
 An export records the name of the account for each account id and canonical id in its policies. An import replaces
-those ids by the ones that the named accounts have in its own store.
+those ids by the ones that the named accounts have in its own store. The store that made the export replaces none,
+because an account with another id there is a successor, which must inherit nothing.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from iam.entities import ACCOUNT_ID, account_display_name, canonical_id
 from iam.model import Directory
 from node.base.model.archives import InvalidArchive
 
-MARKER_FIELD = "accounts"  # in the file that Holdfast adds to an archive
 # In JSON, an id as a whole string or as the account of an ARN. One in the name of a bucket or key must stay.
 _ID = re.compile(r'(?:"arn:[^:"]*:[^:"]*:[^:"]*:|")(?:([0-9]{12})[":]|([0-9a-f]{64})")')
 
@@ -32,7 +32,14 @@ class MissingAccount(Exception):
 
 
 class _Marker(msgspec.Struct):
+    """Fields of the file that Holdfast adds to an archive."""
+
     accounts: dict[str, str] = {}
+    store: str = ""
+
+
+def build_marker_fields(accounts: dict[str, str], store: str) -> dict[str, object]:
+    return msgspec.structs.asdict(_Marker(accounts, store)) if accounts else {}
 
 
 def find_ids(text: str) -> set[str]:
@@ -74,8 +81,8 @@ def name_accounts(directory: Directory, text: str) -> dict[str, str]:
     return {identifier: account_display_name(owner) for identifier, owner in owners.items()}
 
 
-def map_archived_ids(directory: Directory, marker: str) -> dict[str, str]:
-    """Like `map_ids`, for the marker file of an archive that `directory` imports. Raises InvalidArchive."""
+def map_archived_ids(directory: Directory, store: str, marker: str) -> dict[str, str]:
+    """Like `map_ids`, for the marker file of an archive that `directory` imports in `store`. Raises InvalidArchive."""
 
     def find(name: str) -> AccountIds | None:
         if directory.owner and account_display_name(directory.owner) == name:
@@ -84,6 +91,7 @@ def map_archived_ids(directory: Directory, marker: str) -> dict[str, str]:
         return None if account is None else AccountIds(account.id, canonical_id(account.name))
 
     try:
-        return map_ids(msgspec.json.decode(marker, type=_Marker).accounts, find)
+        found = msgspec.json.decode(marker, type=_Marker)
+        return {} if store and found.store == store else map_ids(found.accounts, find)
     except (msgspec.DecodeError, RecursionError, MissingAccount) as error:
         raise InvalidArchive(f"the archive cannot be imported: {error}") from None

@@ -72,6 +72,7 @@ class IdentityService:
         rng: Rng,
         uses: KeyUsageTracker,
         *,
+        store_id: str = "",
         any_region: bool = False,
         relabel_buckets: RelabelBuckets | None = None,
         sign_on: SignOnRules = NO_PROVIDERS,
@@ -81,6 +82,7 @@ class IdentityService:
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
         self._root = Credential(caller, root_password)
         self._region = region
+        self.store_id = store_id  # by which an export is recognized where it was made
         self._any_region = any_region
         self.replica = replica
         self._keks = keks
@@ -424,6 +426,7 @@ def create_identity_service(
         clock,
         rng,
         uses,
+        store_id=cluster_id.hex(),
         any_region=settings.any_region,
         relabel_buckets=relabel_buckets,
         sign_on=SignOnRules(settings.openid_providers, settings.openid_max_age_s, policy_naming),

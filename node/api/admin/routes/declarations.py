@@ -56,6 +56,7 @@ class DeclarationPage(ApiModel):
     version: int
     entities: dict[str, dict[str, Any]]
     next_after: str
+    store: str = ""  # the cluster's id
 
 
 class AppliedDeclarations(ApiModel):
@@ -93,8 +94,9 @@ def add_declaration_routes(
         for user in wanted.users.values():
             if any(key.id == allowed.root_key for key in user.keys or ()):
                 raise AccessKeyExists(allowed.root_key)
-        account = allowed.directory.account
-        await bind_declared_grants(services, wanted, account, get_request_deadline(request))
+        await bind_declared_grants(
+            services, wanted, allowed.directory, get_request_deadline(request)
+        )
         done: list[str] = []
 
         def modify(directory: Directory) -> Directory:
@@ -135,6 +137,7 @@ async def _read_page(
         version=directory.version,
         entities=entities,
         next_after=next_after,
+        store=allowed.store_id,
     )
 
 
