@@ -108,6 +108,11 @@ class HttpErrorDetails:
 
     @property
     def advice(self) -> str:
+        is_plain = self.message.endswith(("Access Denied", "is not allowed"))
+        if (
+            self.code == "AccessDenied" and not is_plain
+        ):  # it has a reason that no permission removes
+            return ""
         return _ADVICE.get(self.code, "")
 
     @property

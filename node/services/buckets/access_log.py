@@ -126,7 +126,8 @@ class AccessLog:
             and self._clock.monotonic() - self._dropped_at < 2 * ACCESS_LOG_AGE_S
         ):
             raise Unavailable(
-                f"lines are dropped, because the bucket {self._missing_bucket} does not exist or was replaced"
+                f"lines are dropped, because the bucket {self._missing_bucket} does not exist or was replaced. "
+                "In the buckets that log to it, turn access logs off, and then on again with an existing destination"
             )
 
     async def flush(self, *, everything: bool = False) -> None:
