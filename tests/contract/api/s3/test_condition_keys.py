@@ -21,6 +21,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from iam import decide
+from iam.bucket_grants import BUCKET_CREATED
 from iam.condition_keys import CONDITION_KEYS, KeySource
 from iam.document import PolicyKind
 from iam.errors import MalformedPolicy
@@ -158,7 +159,7 @@ def test_every_key_of_the_table_is_set(clients: Clients, monkeypatch: pytest.Mon
     identities(clients)
     table = {key for key, setter in CONDITION_KEYS.items() if setter is not KeySource.NOBODY}
     assert table - seen - ELSEWHERE == set()
-    assert seen <= set(CONDITION_KEYS), "no policy could name this key"
+    assert seen - set(CONDITION_KEYS) == {BUCKET_CREATED}, "no policy could name another key"
 
 
 def test_deny_on_unsupported_key_is_rejected() -> None:

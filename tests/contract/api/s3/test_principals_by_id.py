@@ -160,13 +160,14 @@ def id_of(world: S3TestServer, person: dict[str, str]) -> str:
 
 @pytest.mark.parametrize("by_name", [False, True])
 def test_new_user_with_same_name_inherits_nothing(
-    world: S3TestServer, iam: Any, by_name: bool
+    world: S3TestServer, iam: Any, by_name: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With `by_name`, the first user is created while an older node runs, and so is identified by name."""
+    """With `by_name`, the first user is identified by name, like those that early releases stored."""
     root, bucket = world.client("s3"), f"of-amy-{by_name}".lower()
-    world.identities.old[:] = ["node2:9002"] if by_name else []
-    first = create_user(world, iam, "amy")
-    world.identities.old.clear()
+    with monkeypatch.context() as patch:
+        if by_name:
+            patch.setattr("iam.ids.unique_owner_name", lambda user: "")
+        first = create_user(world, iam, "amy")
     iam.attach_user_policy(UserName="amy", PolicyArn=EVERYTHING)
     if by_name:
         assert id_of(world, first) == canonical_id("amy")
