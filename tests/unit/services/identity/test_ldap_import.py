@@ -121,6 +121,7 @@ async def test_each_step_for_a_mapping_is_authorized(action):
 
     class Caller:
         now_s, root_key, directory = NOW_S, "root", Directory()
+        store_id = ""
 
         def is_allowed(self, action, **given):
             return (action, given.get("GroupName")) != refused
