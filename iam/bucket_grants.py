@@ -149,7 +149,7 @@ def make_portable(
 ) -> Document:
     """Returns the policy for another store: valid grants are unbound, and those that have ended stay ended."""
     grants = _find_grants(user, policy)
-    template = find_template(user.name, user.path, policy.name)  # a file has no former names
+    template = find_template(user.name, user.path, policy.name)  # an export omits `made_as`
 
     def change(number: int, statement: Any) -> Any:
         if (grant := grants[number]) is None:

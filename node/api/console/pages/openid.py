@@ -37,9 +37,7 @@ from node.services.identity.openid_login import (
 _PATH = "/login/openid"
 _CALLBACK = "/oauth_callback"  # MinIO's, which is already registered at the provider
 _COOKIE = "holdfast_login"
-_PROOF = (
-    "#proof="  # in the ticket's next page, where a node of an older version does no harm with it
-)
+_PROOF = "#proof="  # in the ticket's next page, so that a rolling upgrade needs no new field
 _SESSION_NAME_CHARS = 64
 _UNUSABLE_CLAIMS = ("InvalidIdentityToken", "PackedPolicyTooLarge")
 _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
